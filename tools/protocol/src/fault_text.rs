@@ -4,6 +4,9 @@ use std::fmt;
 
 use crate::{CallFaultState, Fault, FaultKind, FaultTarget, TreeCall};
 
+/// Stands for a lab's service wherever a network fault names a node. No node has this number.
+pub const SERVICE: u8 = u8::MAX;
+
 /// One percent, in parts per million.
 const PERCENT: f64 = 10_000.0;
 
@@ -44,9 +47,16 @@ impl Fault {
         matches!(self.kind, FaultKind::FenceFails | FaultKind::FenceSlow | FaultKind::FenceMisreports)
     }
 
-    /// Returns whether the fault explicitly names this node. A partition into groups concerns all nodes.
+    /// Returns whether the fault explicitly names this node. A partition into groups concerns all nodes, and so does
+    /// a fault on all links of the lab's service.
     pub fn concerns(&self, node: u8) -> bool {
-        [self.target.node, self.target.other].contains(&Some(node)) || self.group.is_some()
+        let ends = [self.target.node, self.target.other];
+        ends.contains(&Some(node)) || self.group.is_some() || self.names_service() && ends.contains(&None)
+    }
+
+    #[doc(hidden)]
+    pub fn names_service(&self) -> bool {
+        [self.target.node, self.target.other].contains(&Some(SERVICE))
     }
 
     fn describe_ends(&self, name: &dyn Fn(u8) -> String) -> String {
@@ -122,14 +132,14 @@ impl Fault {
 /// Formats the fault for people, for example as `n2 killed by n1` or `partition n2 <-> all`.
 impl fmt::Display for Fault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.describe(&default_name))
+        f.write_str(&self.describe(&host_name))
     }
 }
 
 /// Formats the links as, for example, `n2 <-> all`.
 impl fmt::Display for FaultTarget {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&describe_links(self, &default_name))
+        f.write_str(&describe_links(self, &host_name))
     }
 }
 
@@ -142,6 +152,7 @@ fn endpoint(node: Option<u8>, name: &dyn Fn(u8) -> String) -> String {
     node.map_or_else(|| "all".into(), name)
 }
 
-fn default_name(node: u8) -> String {
-    format!("n{node}")
+/// The name of a lab's node or of its [`SERVICE`].
+pub fn host_name(node: u8) -> String {
+    if node == SERVICE { "service".into() } else { format!("n{node}") }
 }

@@ -351,6 +351,7 @@ impl Run {
                 path => Log::new(path, json),
             },
             persistent_etc: None,
+            data_dir: None,
             has_fixed_pids: self.is_trial,
             environment: Vec::new(),
         };

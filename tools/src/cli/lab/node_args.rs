@@ -7,7 +7,7 @@ use std::panic::catch_unwind;
 use std::path::Path;
 
 use clap::Args;
-use uo2cb::protocol::{FaultTarget, Lab, LabNodeState, make};
+use uo2cb::protocol::{FaultTarget, Lab, LabNodeState, SERVICE, host_name, make};
 use uo2cb_lab::LabDir;
 use uo2cb_lab::client::{check_nodes, find_node, query_status, send_request};
 use uo2cb_lab::rpc::{LabAnswer, LabRequest, LinkChange, NodeAction};
@@ -17,18 +17,31 @@ use uo2cb_sys::error::{CommandError, warn};
 
 use crate::cli::common_args;
 
-/// Parses `3` or `n3`.
-fn parse_node(word: &str) -> Option<u8> {
-    word.strip_prefix('n').unwrap_or(word).parse().ok().filter(|number| *number > 0)
+/// Parses `3`, `n3` or `service`.
+fn parse_host(word: &str) -> Option<u8> {
+    if word == host_name(SERVICE) {
+        return Some(SERVICE);
+    }
+    word.strip_prefix('n').unwrap_or(word).parse().ok().filter(|number| (1..SERVICE).contains(number))
 }
 
 /// Parses a list of one or more nodes, such as `3`, `1,n2` or `1, 2`, or the word `all`.
 pub(super) fn parse_nodes(text: &str) -> Result<NodeList, String> {
+    match parse_hosts(text)? {
+        NodeList::Listed(hosts) if hosts.contains(&SERVICE) => {
+            Err("the service is not a node; only the network faults accept its name".into())
+        }
+        nodes => Ok(nodes),
+    }
+}
+
+/// Like [`parse_nodes`], but the list may include `service`.
+fn parse_hosts(text: &str) -> Result<NodeList, String> {
     if text.trim() == "all" {
         return Ok(NodeList::All);
     }
     let items = text.trim().split([',', ' ']).filter(|word| !word.is_empty());
-    match items.map(parse_node).collect::<Option<Vec<_>>>() {
+    match items.map(parse_host).collect::<Option<Vec<_>>>() {
         Some(nodes) if !nodes.is_empty() => Ok(NodeList::Listed(nodes)),
         _ => Err("expected a node (3 or n3), a list of nodes (1,3), or `all`".into()),
     }
@@ -47,7 +60,8 @@ impl NodeList {
         match self {
             Self::All => Ok(lab.nodes.iter().map(|node| node.num).collect()),
             Self::Listed(nodes) => {
-                check_nodes(lab, nodes.iter().copied())?;
+                // The supervisor rejects a service that the lab lacks.
+                check_nodes(lab, nodes.iter().copied().filter(|node| *node != SERVICE))?;
                 Ok(nodes.clone())
             }
         }
@@ -189,11 +203,11 @@ impl Kill {
 /// The links between nodes that a command impairs or heals.
 #[derive(Args)]
 pub(crate) struct LinkSelector {
-    /// A node (3 or n3), a list of nodes (1,3), or `all` for the links between all nodes
-    #[arg(value_name = "NODES", value_parser = parse_nodes, required = true)]
+    /// A node (3 or n3), a list of nodes (1,3), `service`, or `all` for the links between all nodes
+    #[arg(value_name = "NODES", value_parser = parse_hosts, required = true)]
     node: Option<NodeList>,
-    /// The nodes at the other end [default: all other nodes]
-    #[arg(value_name = "OTHERS", value_parser = parse_nodes)]
+    /// The nodes at the other end [default: all other nodes, and the service]
+    #[arg(value_name = "OTHERS", value_parser = parse_hosts)]
     other: Option<NodeList>,
     #[arg(long, requires = "node")]
     one_way: bool,
@@ -226,7 +240,8 @@ impl LinkSelector {
             Some(list) => list.resolve(lab).map(Some),
         };
         let rest = |group: &[u8]| -> Vec<u8> {
-            lab.nodes.iter().map(|node| node.num).filter(|num| !group.contains(num)).collect()
+            let hosts = lab.nodes.iter().map(|node| node.num).chain(lab.service.as_ref().map(|_| SERVICE));
+            hosts.filter(|num| !group.contains(num)).collect()
         };
 
         let (nodes, others) = match (listed(&self.node)?, listed(&self.other)?) {

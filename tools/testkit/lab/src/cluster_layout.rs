@@ -1,6 +1,6 @@
 //! The layout of a lab, derived from its configuration: the cluster, its regions and the options of each node.
 
-use std::net::SocketAddrV4;
+use std::net::{Ipv4Addr, SocketAddrV4};
 use std::path::{Path, PathBuf};
 
 use uo2cb_core::Release;
@@ -10,7 +10,7 @@ use uo2cb_node::device::exclusive::ExclusiveDevice;
 use uo2cb_node::device::ocfs2::Users;
 use uo2cb_node::setup::{Cluster, Member, NAME as CLUSTER, Settings};
 use uo2cb_process::daemonize;
-use uo2cb_protocol::{Lab, LabRegion, make};
+use uo2cb_protocol::{Lab, LabRegion, SERVICE, host_name, make};
 use uo2cb_sys::error::CommandError;
 use uo2cb_sys::escape::{escape_path, quote_path, shell_quote};
 
@@ -104,6 +104,7 @@ impl LabConfig {
             trace: self.trace,
             clock_file: if self.fast { Some(lab_dir.clock_file()) } else { None },
             regions,
+            service: self.service.as_ref().map(|_| *address(SERVICE).ip()),
             explicit_settings: settings,
             user_disk,
             extra_disks: others,
@@ -130,6 +131,8 @@ pub(crate) struct LabLayout {
     trace: bool,
     clock_file: Option<PathBuf>,
     regions: Vec<(String, Option<PathBuf>)>,
+    /// The address of the lab's service.
+    service: Option<Ipv4Addr>,
     /// The settings chosen by the user or implied by the volume.
     explicit_settings: Settings,
     /// The user-supplied disk, or the volume created for `--mount`.
@@ -233,10 +236,11 @@ impl LabLayout {
         all
     }
 
-    /// Returns the nodes' addresses and names in the format of /etc/hosts.
+    /// Returns the addresses and names of the nodes and the service in the format of /etc/hosts.
     pub(crate) fn hosts(&self) -> String {
         let line = |member: &Member| format!("{} {}\n", member.address.ip(), member.name);
-        self.cluster.members.iter().map(line).collect()
+        let service = self.service.map(|address| format!("{address} {}\n", host_name(SERVICE)));
+        self.cluster.members.iter().map(line).chain(service).collect()
     }
 
     /// Returns the static part of the lab's description, without the nodes.
@@ -249,6 +253,7 @@ impl LabLayout {
             heartbeat_mode: self.mode.to_string(),
             net: self.net.name().to_owned(),
             regions: self.regions.iter().map(region).collect(),
+            service: self.service.map(|address| address.to_string()),
         })
     }
 }

@@ -1,10 +1,12 @@
 //! The configuration of a lab, as the user requested it.
 
+use std::ffi::OsString;
 use std::path::PathBuf;
 
 use uo2cb_core::Release;
 use uo2cb_node::LogFormat;
 use uo2cb_node::setup::Settings;
+use uo2cb_protocol::SERVICE;
 use uo2cb_sandbox::fallback::Fallback;
 
 use crate::state_dir::FileNames;
@@ -26,6 +28,8 @@ pub struct LabConfig {
     pub heartbeat_mode: &'static str,
     /// The network between the nodes. It also determines whether the nodes are processes or VMs.
     pub network_mode: NetworkMode,
+    /// The shell command of a service on one more host. It needs [`NetworkMode::Namespaces`].
+    pub service: Option<OsString>,
     /// The number of heartbeat regions. Must be 1 if there are user disks or a volume.
     pub regions: u8,
     /// Existing disks to use instead of new ones. The first one holds the heartbeat region. Any others are
@@ -85,7 +89,13 @@ impl LabConfig {
         let has_own_disks = self.user_disks.is_empty() && (self.heartbeat_mode == "disk" || self.mount);
         let disk_count = if has_own_disks { self.regions } else { 0 };
         let disks = (1..=disk_count).map(|number| format!("{}.disk", region_name(number)));
-        teardown::entry_names(self.nodes, self.is_vm()).chain(disks).collect()
+        let service = self.service.iter().flat_map(|_| teardown::SERVICE_ENTRIES.map(String::from));
+        teardown::entry_names(self.nodes, self.is_vm()).chain(disks).chain(service).collect()
+    }
+
+    /// The numbers of the nodes and of the service.
+    pub(crate) fn hosts(&self) -> Vec<u8> {
+        (1..=self.nodes).chain(self.service.as_ref().map(|_| SERVICE)).collect()
     }
 }
 

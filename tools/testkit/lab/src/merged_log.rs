@@ -8,7 +8,7 @@ use std::path::Path;
 use uo2cb_core::escape_control_chars;
 use uo2cb_protocol::journal::FaultLine;
 use uo2cb_protocol::violation_names::stack_violation;
-use uo2cb_protocol::{FaultKind, LogLine, Time};
+use uo2cb_protocol::{FaultKind, LogLine, SERVICE, Time, host_name};
 use uo2cb_sys::error::CommandError;
 
 use crate::output_log::{OUTPUT, OVERFLOW};
@@ -22,7 +22,7 @@ struct Entry {
     text: String,
 }
 
-/// Merges `faults.log` and `n1.log`, `n2.log`, ... in `dir`. If the journal is from a check, times are in
+/// Merges `faults.log`, `n1.log`, `n2.log`, ... and `service.log` in `dir`. If the journal is from a check, times are in
 /// seconds on the clock of the check's report.
 pub fn merge(dir: &Path) -> Result<String, CommandError> {
     let mut entries = Vec::new();
@@ -42,15 +42,15 @@ pub fn merge(dir: &Path) -> Result<String, CommandError> {
     read.map_err(|error| CommandError::at(&journal, error))?;
 
     let mut time = Time::default();
-    for (node, extension) in (1..u8::MAX).flat_map(|node| [(node, "log"), (node, OVERFLOW)]) {
-        let path = dir.join(format!("n{node}.{extension}"));
+    for (node, extension) in (1..=SERVICE).flat_map(|node| [(node, "log"), (node, OVERFLOW)]) {
+        let path = dir.join(format!("{}.{extension}", host_name(node)));
         // A line without a timestamp follows the node's previous line.
         if extension != OVERFLOW {
             time = Time::default();
         }
         let read = for_each_line(&path, |line| {
             let text = parse_node_line(line, &mut time);
-            entries.push(Entry { time, source: format!("n{node}"), text });
+            entries.push(Entry { time, source: host_name(node), text });
         });
         match read {
             Ok(()) => {}

@@ -16,7 +16,7 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use uo2cb_node::control::{Client, LAB};
-use uo2cb_protocol::Lab;
+use uo2cb_protocol::{Lab, host_name};
 use uo2cb_sys::error::CommandError;
 use uo2cb_sys::process_handle::ProcessHandle;
 use uo2cb_sys::process_tree;
@@ -160,7 +160,7 @@ impl LabDir {
     /// - `console` (VMs only): the guest's console output
     /// - `state` (VMs only): the daemon's state, which survives restarts
     pub fn node_path(&self, node: u8, suffix: &str) -> PathBuf {
-        self.0.join(format!("n{node}.{suffix}"))
+        self.0.join(format!("{}.{suffix}", host_name(node)))
     }
 
     pub(crate) fn cluster_conf(&self) -> PathBuf {

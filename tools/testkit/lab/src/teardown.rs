@@ -39,7 +39,9 @@ pub fn logs(lab_dir: &LabDir) -> Result<Vec<PathBuf>, CommandError> {
         fs::read_dir(lab_dir.path()).map_err(|error| CommandError::at(lab_dir.path(), error))?.flatten();
     let files = lab_dir.files()?;
     let is_log = |name: &str| {
-        name.ends_with(".log") && name != "lab.log" && owned_kind(files.as_ref(), name).is_some()
+        name.ends_with(".log")
+            && !matches!(name, "lab.log" | "service.log")
+            && owned_kind(files.as_ref(), name).is_some()
     };
     let mut logs: Vec<_> = entries
         .filter(|entry| entry.file_name().to_str().is_some_and(is_log))
@@ -260,6 +262,9 @@ enum EntryKind {
     SocketDir,
 }
 
+/// The entries that only a lab with a service creates.
+pub(crate) const SERVICE_ENTRIES: [&str; 3] = ["service.log", "service.overflow", "service.data"];
+
 /// The entries that a lab with this many nodes may create, except for its disks.
 pub(crate) fn entry_names(nodes: u8, vm: bool) -> impl Iterator<Item = String> {
     let extra: &[&str] = if vm { &[".console", ".state"] } else { &[".sys", ".debug", ".etc"] };
@@ -273,7 +278,7 @@ pub(crate) fn entry_names(nodes: u8, vm: bool) -> impl Iterator<Item = String> {
 /// Returns the kind of the entry `name`, or `None` if the entry does not belong to the lab. `files` is the
 /// lab's file list. If there is no list, every name that a lab could create counts as the lab's.
 fn owned_kind(files: Option<&FileNames>, name: &str) -> Option<EntryKind> {
-    let is_listed = files.is_none_or(|files| files.contains(name));
+    let is_listed = files.map_or(!SERVICE_ENTRIES.contains(&name), |files| files.contains(name));
     entry_kind(name).filter(|kind| is_listed || *kind == EntryKind::SocketDir || is_temp_description(name))
 }
 
@@ -287,7 +292,8 @@ fn entry_kind(name: &str) -> Option<EntryKind> {
         "run" => Some(EntryKind::Dir),
         "keeper" | "cluster.conf" => Some(EntryKind::File),
         _ if is_temp_description(name) => Some(EntryKind::File),
-        "lab.log" | "faults.log" => Some(EntryKind::Artifact),
+        "lab.log" | "faults.log" | "service.log" | "service.overflow" => Some(EntryKind::Artifact),
+        "service.data" => Some(EntryKind::Data),
         _ if node(name) => Some(EntryKind::MountPoint),
         // Temporary directories of a process that was killed before it could rename or remove them.
         _ if temporary(".uo2cb-") => Some(EntryKind::SocketDir),

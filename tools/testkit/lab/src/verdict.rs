@@ -4,12 +4,12 @@ use uo2cb_protocol::verdict::{Evidence, Verdict};
 use uo2cb_protocol::violation_names::stack_violation;
 use uo2cb_protocol::{Lab, ObservationGap, Violation};
 
-/// `has_seen_symlinks` tells whether the rules had anything to check. `misnamed_node` describes a node that they could
-/// not check, and `unused_faults` the requested faults that have not taken effect.
+/// `has_seen_symlinks` tells whether the rules had anything to check. `gaps` describes further reasons why they
+/// could not be checked, and `unused_faults` the requested faults that have not taken effect.
 pub(crate) fn verdict(
     lab: &Lab,
     has_seen_symlinks: bool,
-    misnamed_node: Option<String>,
+    gaps: Vec<String>,
     unused_faults: Vec<String>,
     untested: Vec<String>,
 ) -> Verdict {
@@ -24,7 +24,7 @@ pub(crate) fn verdict(
             "rules not checked from {from} to {to}: the lab could not observe {nodes}"
         ));
     }
-    if let Some(why) = misnamed_node {
+    for why in gaps {
         evidence.observation_gap(why);
     }
     for fault in unused_faults {

@@ -23,9 +23,9 @@ pub(super) fn addresses(frame: &[u8]) -> Option<(Mac, Mac)> {
     Some((*frame.first_chunk()?, *frame.get(6..)?.first_chunk()?))
 }
 
-/// The IPv4 address of a node, in a /24 network.
+/// The IPv4 address of a node, in a /24 network. Port 255 has the last host address, which it shares with node 254.
 pub fn address(node: u8) -> Ipv4Addr {
-    Ipv4Addr::new(10, 9, 0, node)
+    Ipv4Addr::new(10, 9, 0, node.min(254))
 }
 
 /// Returns whether a frame is addressed to this node, or is a multicast or broadcast.

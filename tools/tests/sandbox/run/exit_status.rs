@@ -116,6 +116,7 @@ fn library_refuses_to_start_a_sandbox_beside_other_threads() {
         replaced_files: Vec::new(),
         log: Log::new(None, false),
         persistent_etc: None,
+        data_dir: None,
         has_fixed_pids: false,
         environment: Vec::new(),
     };

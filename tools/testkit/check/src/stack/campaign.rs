@@ -191,6 +191,7 @@ impl Campaign<'_> {
             types,
             has_chosen_types: self.check.has_chosen_faults,
             has_workload: config.regions > 0,
+            has_service: config.service.is_some(),
             effects: selected_effects(config),
         })
     }
@@ -471,6 +472,10 @@ impl Campaign<'_> {
         let Err(error) = supported.and_then(|()| probe_lab(&self.check.common.output, "namespaces")) else {
             return Ok(());
         };
+
+        if self.check.config.service.is_some() {
+            return Err(CommandError::new(format!("--service needs network namespaces: {}", error.message)));
+        }
 
         // If a loopback lab fails as well, the problem is unrelated to network namespaces.
         probe_lab(&self.check.common.output, "loopback")?;

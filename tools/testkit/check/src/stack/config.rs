@@ -38,6 +38,8 @@ pub struct StackConfig {
     pub regions: u8,
     /// The shell command that joins or leaves a region. The default is `command`.
     pub mount_helper: Option<OsString>,
+    /// The shell command of the service on which the stack relies.
+    pub service: Option<OsString>,
     /// The seed of the first run. The default is 1.
     pub seed: Option<u64>,
     /// The fault types to inject, from those in [`FaultType::all`]. An empty list selects all of them.

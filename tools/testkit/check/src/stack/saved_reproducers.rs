@@ -117,6 +117,7 @@ fn checksum_of_settings(config: &StackConfig) -> u32 {
 
     let mut checksum = crc32fast::Hasher::new();
     let options = numbers.map(|number| number.to_string()).chain(names).map(OsString::from);
+    let options = options.chain(config.service.clone());
     for word in options.chain(config.vm_options.clone()).chain(config.helper()).chain(config.command.clone())
     {
         checksum.update(word.as_bytes());

@@ -29,6 +29,13 @@ pub struct Schedule {
     pub(super) steps: Vec<ScheduledFault>,
 }
 
+impl Schedule {
+    /// Whether a step names the lab's service.
+    pub fn needs_service(&self) -> bool {
+        self.steps.iter().any(|step| step.fault.names_service())
+    }
+}
+
 /// The steps between two `recover` steps. Their times count from the start of the stage.
 #[derive(Default)]
 pub(super) struct Stage {

@@ -11,7 +11,9 @@ use std::time::Duration;
 use uo2cb_core::escape_control_chars;
 use uo2cb_lab::rpc::ScheduledFault;
 use uo2cb_protocol::violation_names::STACK;
-use uo2cb_protocol::{Fault, FaultKind, FaultTarget, MountProbe, StackRule, TreeCall, Word, make};
+use uo2cb_protocol::{
+    Fault, FaultKind, FaultTarget, MountProbe, SERVICE, StackRule, TreeCall, Word, host_name, make,
+};
 use uo2cb_sys::error::CommandError;
 use uo2cb_sys::escape::{escape_path, strip_errno};
 
@@ -58,7 +60,7 @@ fn seconds(time: Duration) -> String {
 pub(super) fn format_step(ScheduledFault { fault, at, duration, .. }: &ScheduledFault) -> String {
     let mut words =
         vec![seconds(*at), FaultType::of(fault).map_or(fault.kind.word(), |kind| kind.name()).into()];
-    let name = |node: &u8| format!("n{node}");
+    let name = |node: &u8| host_name(*node);
 
     words.extend([fault.target.node, fault.target.other].iter().flatten().map(name));
     words.extend(fault.group.iter().map(|group| group.iter().map(name).collect::<Vec<_>>().join(",")));
@@ -373,13 +375,23 @@ impl Schedule {
         let nodes = self.nodes;
         let needs_node = !matches!(kind, FaultType::PartitionGroups | FaultType::Renumber)
             && !FaultType::OF_FENCE_DEVICE.contains(&kind);
-        let node = if needs_node { Some(words.node(nodes)?) } else { None };
+        let node = match needs_node {
+            true if kind.is_network_fault() && words.skip(&host_name(SERVICE)) => Some(SERVICE),
+            true => Some(words.node(nodes)?),
+            false => None,
+        };
         let mut fault = match node {
             Some(node) => kind.on(node),
             None => kind.without_node(),
         };
 
         match kind {
+            // `partition n1 service` is the spelling of the lab's command.
+            FaultType::Partition | FaultType::PartitionPair
+                if node != Some(SERVICE) && words.skip(&host_name(SERVICE)) =>
+            {
+                fault.target.other = Some(SERVICE);
+            }
             FaultType::PartitionPair => {
                 let expected = format!("another node from n1 to n{nodes}");
                 let parse = |word| parse_node(word, nodes).filter(|other| Some(*other) != node);
@@ -429,8 +441,14 @@ mod tests {
     #[test]
     fn generated_schedules_survive_the_file() {
         let detection_time = Duration::from_millis(1_700);
-        let config =
-            StackConfig { nodes: 5, regions: 3, faults: FaultType::ALL.into(), ..StackConfig::default() };
+        let service = Some("true".into());
+        let config = StackConfig {
+            nodes: 5,
+            regions: 3,
+            service,
+            faults: FaultType::ALL.into(),
+            ..StackConfig::default()
+        };
         let mut types = std::collections::BTreeSet::new();
 
         for seed in 0..200 {

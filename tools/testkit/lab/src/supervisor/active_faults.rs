@@ -1,7 +1,6 @@
 //! The list of active network faults, from which the switch's table of impaired links is derived.
 
 use std::collections::BTreeSet;
-use std::ops::RangeInclusive;
 
 use uo2cb_lan::Impairment;
 use uo2cb_protocol::Fault;
@@ -80,7 +79,11 @@ impl ActiveFaults {
 
     /// Adds the scheduled network faults that have started, and removes those that have ended. `schedule`
     /// lists all scheduled faults that are active now.
-    pub(super) fn sync_schedule(&mut self, schedule: &[&ScheduledFault], ports: RangeInclusive<u8>) {
+    pub(super) fn sync_schedule(
+        &mut self,
+        schedule: &[&ScheduledFault],
+        ports: impl IntoIterator<Item = u8> + Clone,
+    ) {
         let current = FaultSet::new(schedule.iter().copied());
         self.faults.retain(|active| active.scheduled().is_none_or(|scheduled| current.contains(scheduled)));
 

@@ -1,10 +1,9 @@
 //! Injects and heals scheduled and manual faults.
 
 use std::collections::BTreeSet;
-use std::ops::RangeInclusive;
 
 use uo2cb_lan::{GATEWAY, Impairment};
-use uo2cb_protocol::{Fault, FaultKind, FaultTarget, LabNodeState, make};
+use uo2cb_protocol::{Fault, FaultKind, FaultTarget, LabNodeState, SERVICE, make};
 
 use super::active_faults::Links;
 use super::fault_schedule::Step;
@@ -79,8 +78,8 @@ impl Supervisor {
         }
     }
 
-    fn ports(&self) -> RangeInclusive<u8> {
-        GATEWAY..=self.nodes.len() as u8
+    fn ports(&self) -> Vec<u8> {
+        (GATEWAY..=self.nodes.len() as u8).chain(self.service.as_ref().map(|_| SERVICE)).collect()
     }
 
     /// Logs the faults that are no longer in effect as healed.
@@ -246,7 +245,11 @@ impl Supervisor {
     /// Fails if `target` names an unknown node.
     fn resolve_links(&mut self, target: &FaultTarget) -> Result<Links, String> {
         for num in [target.node, target.other].into_iter().flatten() {
-            find_node(&mut self.nodes, num)?;
+            if num != SERVICE {
+                find_node(&mut self.nodes, num)?;
+            } else if self.service.is_none() {
+                return Err("the lab has no service; start it with --service".into());
+            }
         }
         Ok(rpc::selected_links(target, self.ports()))
     }

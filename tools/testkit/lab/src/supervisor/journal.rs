@@ -6,7 +6,7 @@ use std::io::{self, Write};
 use uo2cb_process::json_line;
 use uo2cb_protocol::journal::{FaultLine, FaultNames};
 use uo2cb_protocol::violation_names::stack_violation;
-use uo2cb_protocol::{Fault, FaultKind, FaultTarget, Time, Violation, make};
+use uo2cb_protocol::{Fault, FaultKind, FaultTarget, Time, Violation, host_name, make};
 use uo2cb_sys::fast_clock::{FastClock, unix_now};
 
 use super::fault_schedule::{FaultSchedule, FaultSet};
@@ -84,7 +84,7 @@ impl Journal {
 
     fn node_name(&self, num: u8) -> String {
         let name = usize::from(num).checked_sub(1).and_then(|index| self.names.get(index));
-        name.cloned().unwrap_or_else(|| format!("n{num}"))
+        name.cloned().unwrap_or_else(|| host_name(num))
     }
 
     fn node_names(&self, fault: &Fault) -> Option<FaultNames> {

@@ -18,6 +18,7 @@ mod outages;
 mod process_node;
 mod reboot_watch;
 mod requests;
+mod service;
 mod stacks;
 mod startup;
 mod subscriber;
@@ -49,6 +50,7 @@ use self::node::{Incarnation, Node, StateChange};
 use self::observer::{MAX_RECORDS, Observer};
 use self::outages::Outages;
 use self::process_node::ProcessNode;
+use self::service::Service;
 use self::subscriber::Subscriber;
 use self::vm_node::VmNode;
 use super::boot_config::BootConfig;
@@ -69,6 +71,8 @@ enum Event {
     KernelCrashed(Incarnation, String),
     /// A write to the log of this node has failed. The string gives the reason.
     LogFailed(u8, String),
+    /// The service has exited. The string describes that.
+    ServiceExited(String),
     Violation(Violation),
     /// The observer's state has changed, so each [`Subscriber`] may need a new snapshot.
     Observed,
@@ -96,6 +100,7 @@ pub struct Supervisor {
     /// Tracked only on the fast clock.
     outages: Outages,
     nodes: Vec<Node>,
+    service: Option<Service>,
     events: Receiver<Event>,
     sender: Sender<Event>,
     /// The node actions in progress, each with its node and the client that waits for the reply.
@@ -190,6 +195,14 @@ impl Supervisor {
                 }
             }
             Ok(Event::LogFailed(num, why)) => self.journal.record_error(&format!("n{num}.log"), &why),
+            Ok(Event::ServiceExited(why)) => {
+                if self.shutdown_started.is_none() {
+                    self.journal.log_line(&why);
+                }
+                if let Some(service) = &mut self.service {
+                    service.exit = Some(why);
+                }
+            }
             Ok(Event::Violation(violation)) => {
                 if self.observer.is_none() && self.crashes.len() < MAX_RECORDS {
                     self.crashes.push(violation.clone());
@@ -213,6 +226,10 @@ impl Supervisor {
             for node in &mut self.nodes {
                 node.kill();
             }
+        }
+        // The service goes last, so that no stack sees it fail.
+        if let Some(service) = self.service.as_ref().filter(|_| self.have_nodes_shut_down()) {
+            service.kill();
         }
     }
 
@@ -265,6 +282,15 @@ impl Supervisor {
     }
 
     fn has_shut_down(&self) -> bool {
+        self.have_nodes_shut_down() && self.service.as_ref().is_none_or(|service| service.exit.is_some())
+    }
+
+    /// Describes the exit of the service, unless the lab is stopping anyway.
+    fn service_exit(&self) -> Option<String> {
+        self.service.as_ref()?.exit.clone().filter(|_| self.shutdown_started.is_none())
+    }
+
+    fn have_nodes_shut_down(&self) -> bool {
         self.shutdown_started.is_some() && self.nodes.iter().all(Node::is_down)
     }
 

@@ -27,19 +27,19 @@ pub(super) enum Network {
     /// The host's loopback network: the first three octets of the nodes' /24 subnet, the port on which the
     /// nodes listen, and the socket that reserves both for the lab.
     Loopback([u8; 3], u16, #[allow(dead_code, reason = "only held")] OwnedFd),
-    /// Each node has its own network stack, connected to this switch.
-    Lan { switch: Switch, nodes: u8 },
+    /// Each node and the service have their own network stacks, connected to this switch.
+    Lan { switch: Switch, hosts: Vec<u8> },
 }
 
 impl Network {
     pub(super) fn new(
         mode: NetworkMode,
         dir: &Path,
-        nodes: u8,
+        hosts: Vec<u8>,
         clock: Option<&FastClock>,
     ) -> Result<Self, CommandError> {
         match mode {
-            NetworkMode::Loopback => reserve(dir, nodes).map_err(|error| {
+            NetworkMode::Loopback => reserve(dir, hosts.len() as u8).map_err(|error| {
                 CommandError::new(format!("cannot reserve addresses in 127.0.0.0/8: {error}"))
             }),
             NetworkMode::Namespaces | NetworkMode::Vms => {
@@ -47,7 +47,7 @@ impl Network {
                     |error: io::Error| CommandError::new(format!("cannot start the virtual switch: {error}"));
                 let switch = Switch::start_with_clock(None, clock).map_err(failed)?;
                 switch.plug(GATEWAY, Box::new(Gateway::new().map_err(failed)?));
-                Ok(Self::Lan { switch, nodes })
+                Ok(Self::Lan { switch, hosts })
             }
         }
     }
@@ -66,8 +66,8 @@ impl Network {
     /// Creates a network namespace for a node and connects it to the switch. Returns `None` if the nodes
     /// share the host's network.
     pub(super) fn create_netns(&self, node: u8) -> io::Result<Option<File>> {
-        let Self::Lan { switch, nodes } = self else { return Ok(None) };
-        let (namespace, device) = netns::with_peers(node, *nodes)?;
+        let Self::Lan { switch, hosts } = self else { return Ok(None) };
+        let (namespace, device) = netns::with_peers(node, hosts.clone())?;
         switch.plug(node, Box::new(RingPort::new(device)?));
         Ok(Some(namespace))
     }
@@ -89,7 +89,7 @@ impl Network {
 /// The impairment of each directed link, keyed by sender and receiver.
 pub(super) type LinkTable = BTreeMap<(u8, u8), Impairment>;
 
-/// Whether both ends of a network link are nodes. The gateway is not a node.
+/// Whether both ends of a network link are nodes. The service counts as one, but the gateway does not.
 pub(super) fn is_between_nodes((from, to): &(u8, u8)) -> bool {
     ![*from, *to].contains(&GATEWAY)
 }

@@ -28,6 +28,7 @@ use super::network::Network;
 use super::node::Node;
 use super::observer::Observer;
 use super::outages::Outages;
+use super::service::Service;
 use super::{Event, Supervisor, vm_node};
 use crate::client::query_status;
 use crate::config::{LabConfig, NetworkMode};
@@ -152,7 +153,7 @@ impl Supervisor {
         journal.clock = clock.as_ref().map(|clock| clock.clock().clone());
 
         let network =
-            Network::new(config.network_mode, lab_dir.path(), config.nodes, journal.clock.as_ref())?;
+            Network::new(config.network_mode, lab_dir.path(), config.hosts(), journal.clock.as_ref())?;
         let layout = config.create_layout(lab_dir, disks, |node| network.address(node))?;
         lab_dir.write_description(created, &config.files(), Some(layout.describe()))?;
         lab_dir.set_disks(&layout.disks())?;
@@ -182,6 +183,7 @@ impl Supervisor {
             network_faults: ActiveFaults::default(),
             outages: Outages::default(),
             nodes: (1..=config.nodes).map(Node::new).collect(),
+            service: None,
             events,
             sender,
             pending_actions: Vec::new(),
@@ -227,6 +229,15 @@ impl Supervisor {
             let snapshot = self.create_vm_snapshot(vm_config)?;
             self.layout.apply_default_timeouts(snapshot.is_emulated());
             self.vm_snapshot = Some(snapshot);
+        }
+
+        if let Some(script) = &config.service {
+            let events = self.sender.clone();
+            let on_exit = move |why| {
+                let _ = events.send(Event::ServiceExited(why));
+            };
+            self.service =
+                Some(Service::start(&self.lab_dir, &self.network, script, self.fallback.is_some(), on_exit)?);
         }
 
         for num in 1..=self.nodes.len() as u8 {

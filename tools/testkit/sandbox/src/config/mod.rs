@@ -48,6 +48,8 @@ pub struct Sandbox {
     /// A host directory that preserves /etc/ocfs2 and /etc/default/o2cb for later sandboxes. Only lab nodes
     /// have one. With `None`, changes to these files are discarded.
     pub persistent_etc: Option<PathBuf>,
+    /// A host directory for data that outlives the sandbox, and its path below the sandbox's /run.
+    pub data_dir: Option<(PathBuf, PathBuf)>,
     /// Whether the processes get the same PIDs in every run, so that the runs' outputs can be compared.
     pub has_fixed_pids: bool,
     /// Additional environment variables for the command.
@@ -91,7 +93,7 @@ pub type Environment = Vec<(&'static str, OsString)>;
 pub enum TreeSource {
     /// The sandbox starts its own daemon. If the daemon exits, the command is killed.
     Start {
-        /// The daemon's configuration, to which the sandbox adds the directories and the log.
+        /// The daemon's configuration, to which the sandbox adds the directories, and its own log if there is none.
         daemon: Box<DaemonConfig>,
         /// The files that describe the daemon's cluster. `None` keeps the host's files.
         cluster_conf: Option<ClusterFiles>,
@@ -119,8 +121,6 @@ pub enum TreeSource {
         ipc: bool,
         /// A detached mount of the node's /dev/shm.
         shm: Option<OwnedFd>,
-        /// The node's data directory on the host, and its path in the sandbox.
-        data: (PathBuf, PathBuf),
     },
     /// This process has joined an existing sandbox. Background processes of the command keep running in it.
     Joined,

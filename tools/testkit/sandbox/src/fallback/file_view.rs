@@ -145,7 +145,7 @@ impl<'a> FileView<'a> {
         link_current_system(root)?;
         self.redirect("/run", run.clone());
 
-        if let TreeSource::Mounted { data: (real, visible), .. } = &sandbox.trees {
+        if let Some((real, visible)) = &sandbox.data_dir {
             match symlink(real, run.join(visible.file_name().unwrap_or_default())) {
                 Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
                 other => other?,

@@ -37,7 +37,7 @@ pub(crate) fn start(program: &Path, config: &DaemonConfig, log: &Path) -> Result
         mounting: Mounting::Private,
         allow_other: true,
         other_subsystems: configfs_passthrough::names(),
-        log: Some(log.into()),
+        log: config.log.clone().or_else(|| Some(log.into())),
         ..config.clone()
     };
     let pid =

@@ -119,6 +119,9 @@ pub(crate) fn build(sandbox: &Sandbox, disks: &[Disk], program: &Path) -> io::Re
     }
     dlm::mount(root, &sandbox.trees).map_err(with_path(Path::new(DLM)))?;
 
+    if let Some((real, visible)) = &sandbox.data_dir {
+        bind(real, &in_root(root, visible), true)?;
+    }
     bind_mounted_trees(root, &sandbox.trees)?;
 
     copies.wait()?;
@@ -184,9 +187,8 @@ fn paths_to_share(named: &[PathBuf], disks: &[Disk]) -> Vec<PathBuf> {
 
 /// If the node is already running, binds its trees and directories into the new root.
 fn bind_mounted_trees(root: &Path, trees: &TreeSource) -> io::Result<()> {
-    let TreeSource::Mounted { config, sysfs, debugfs, runtime, data, .. } = trees else { return Ok(()) };
+    let TreeSource::Mounted { config, sysfs, debugfs, runtime, .. } = trees else { return Ok(()) };
 
-    bind(&data.0, &in_root(root, &data.1), true)?;
     bind(runtime, &in_root(root, backup_mount(RUNTIME_DIR)), true)?;
     for (from, to) in [(config, CONFIG), (sysfs, SYSFS), (debugfs, DEBUGFS)] {
         mount_bind_recursive(from, in_root(root, to)).map_err(with_path(from))?;

@@ -9,6 +9,7 @@ use uo2cb_lab::rpc::ScheduledFault;
 
 use super::action_trials::{ARMING_TIME, Trial, step};
 use super::device_trials::table_index;
+use super::service_faults::cuts_off;
 use super::trial_timing::reaction_limit;
 use crate::stack::config::StackConfig;
 use crate::stack::fault_type::FaultType;
@@ -33,11 +34,13 @@ pub(crate) fn freeze_trial(seed: u64, config: &StackConfig, detection_time: Dura
     Some((1..=config.nodes).map(silence).collect())
 }
 
-/// The highest number of nodes that `steps` silence together for at least `detection_time`.
+/// The highest number of nodes that `steps` silence together for at least `detection_time`. A node that cannot reach
+/// the service counts as silent.
 pub(crate) fn frozen_nodes(steps: &[ScheduledFault], nodes: u8, detection_time: Duration) -> u8 {
     let is_silent_from = |start: Duration, node: u8| {
         steps.iter().any(|step| {
-            let is_silence = FAULTS.iter().any(|kind| kind.on(node) == step.fault);
+            let is_silence =
+                FAULTS.iter().any(|kind| kind.on(node) == step.fault) || cuts_off(&step.fault, node);
             is_silence && step.at <= start && start + detection_time <= end_of(step)
         })
     };

@@ -69,6 +69,7 @@ pub(crate) struct Requested {
     /// Whether the user has chosen `types`.
     pub(crate) has_chosen_types: bool,
     pub(crate) has_workload: bool,
+    pub(crate) has_service: bool,
     /// The effects of the faults at actions that the seeds try.
     pub(crate) effects: Vec<FaultType>,
 }
@@ -90,6 +91,7 @@ pub(crate) struct Exercised {
     latencies: Vec<(RequestKind, Duration)>,
     has_checked_survivors: bool,
     has_frozen_all_nodes: bool,
+    has_impaired_service: bool,
     /// The size of the cluster.
     nodes: u8,
     /// The nodes whose isolation has made the stack ask for a fence.
@@ -103,6 +105,7 @@ impl Exercised {
     pub(crate) fn add(&mut self, outcome: &RunOutcome, nodes: u8) {
         for step in outcome.real_faults() {
             self.faults.insert(step.number);
+            self.has_impaired_service |= step.fault.names_service();
             if outcome.unfinished_restarts.contains(&step.number) {
                 continue;
             }
@@ -253,6 +256,9 @@ impl Exercised {
             return;
         }
 
+        if requested.has_service && !self.has_impaired_service {
+            evidence.not_tested("the loss of the service (needs the fault partition-pair or partition)");
+        }
         let unused: Vec<_> =
             requested.types.iter().filter(|kind| !self.types.contains(kind)).copied().collect();
         if !unused.is_empty() {

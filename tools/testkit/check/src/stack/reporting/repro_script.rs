@@ -22,6 +22,9 @@ pub(crate) fn replay_command(check: &StackContext<'_>, file: &Path, options: Vec
     if let Some(helper) = &config.mount_helper {
         args.extend(["--mount-helper".into(), helper.clone()]);
     }
+    if let Some(service) = &config.service {
+        args.extend(["--service".into(), service.clone()]);
+    }
     if config.vm {
         args.push("--vm".into());
         args.extend(config.vm_options.iter().cloned());

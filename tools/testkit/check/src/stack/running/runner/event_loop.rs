@@ -85,7 +85,7 @@ impl Runner<'_> {
             let why = format!("the check missed events on {nodes}; the host may be overloaded");
             return Some(CommandError::new(why));
         }
-        if let Some(why) = &self.snapshot.misnamed_node {
+        if let Some(why) = self.snapshot.service_exit.as_ref().or(self.snapshot.misnamed_node.as_ref()) {
             return Some(CommandError::new(why));
         }
         self.injector.clock_error().map(CommandError::new)

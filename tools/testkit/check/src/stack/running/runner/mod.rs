@@ -11,6 +11,7 @@
 //! |---|---|---|
 //! | [`event_loop`] | [`EventLoop`] | Receives snapshots, and collects violations. |
 //! | [`deadlines`] | [`Deadlines`] | Limits the time of each phase. |
+//! | [`service_start`] | | Waits for the lab's service to open a port. |
 //! | [`goals`] | [`GoalWait`] | Waits for the cluster to form or to recover. |
 //! | [`timed_steps`] | [`TimedSteps`] | Sends the steps of a stage to the supervisor. |
 //! | [`injector`] | [`Injector`], [`SlowFault`] | Injects stack, consumer and clock faults. |
@@ -31,6 +32,7 @@ mod injector;
 mod mounts;
 mod reactions;
 mod service_manager;
+mod service_start;
 mod timed_steps;
 
 use std::collections::BTreeMap;
@@ -45,6 +47,7 @@ use uo2cb_lab::rpc::{Goal, LabRequest, LabSnapshot, ScheduledFault};
 use uo2cb_lab::volume::{self, VolumeSpec};
 use uo2cb_protocol::{Fault, FaultKind, FaultTarget, StackRule, Time, make};
 use uo2cb_sys::error::CommandError;
+use uo2cb_sys::escape::escape_path;
 use uo2cb_sys::fast_clock::unix_now;
 use uo2cb_timeline::recorded_faults;
 
@@ -162,6 +165,9 @@ fn start_lab(check: &StackContext<'_>, run: &Run, lab: &Path) -> Result<(), Comm
         up.extend(["--net", check.network()].map(Into::into));
     }
 
+    if let Some(service) = &check.config.service {
+        up.push(OsString::from_iter(["--service=".as_ref(), service.as_os_str()]));
+    }
     if run.renumbering().is_some() {
         let numbers: Vec<_> = (0..check.config.nodes).rev().map(|number| number.to_string()).collect();
         up.extend(["--numbers".into(), numbers.join(",").into()]);
@@ -294,6 +300,11 @@ impl<'a> Runner<'a> {
     /// Goes through the phases, adds what is unfinished to the journal, and then checks the volume and the logs.
     fn run_and_verify(&mut self) -> Result<(), CommandError> {
         let result = self.run();
+        if let Some(why) = &self.snapshot.service_exit {
+            // The stack may have failed because of that.
+            self.outcome.violations.clear();
+            return Err(CommandError::new(format!("{why}; see {}", escape_path(&self.run.dir))));
+        }
         self.outcome.has_late_fence = matches!(result, Err(Abort::LateFence));
         let recorded = self.record_unfinished_holds();
         if let Err(Abort::Error(error)) = result {
@@ -320,6 +331,7 @@ impl<'a> Runner<'a> {
             self.record_effect(step.number, unix_now(None))?;
         }
         self.create_sandboxes()?;
+        self.await_service()?;
         self.await_goal(Goal::Start)?;
         self.outcome.started = true;
         self.outcome.schedule_start = unix_now(None);
