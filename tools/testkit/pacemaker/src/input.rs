@@ -57,7 +57,7 @@ impl ClusterFiles {
         let is_statement =
             |line: &str| line.split_once(' ').is_some_and(|(word, _)| CRMSH_KEYWORDS.contains(&word));
         if !text.lines().any(is_statement) || extract_cib(&text).is_ok() {
-            return Self::from_text(corosync, &conf, cib, &text);
+            return Self::from_text(corosync, &conf, cib, &text)?.require_quorum_provider();
         }
         if !tools.is_installed("crm") {
             let why = format!("not XML, and crmsh is not installed to convert it; {EXPORT_HINT}");
@@ -65,7 +65,8 @@ impl ClusterFiles {
         }
 
         let xml = tools.convert_crmsh(&text, cib)?;
-        Ok(Self { crmsh_text: Some(text), ..Self::from_text(corosync, &conf, cib, &xml)? })
+        Self { crmsh_text: Some(text), ..Self::from_text(corosync, &conf, cib, &xml)? }
+            .require_quorum_provider()
     }
 
     /// Whether `path` holds a CIB or a corosync.conf. Needs none of Pacemaker's tools, so the output of `crm configure
@@ -106,6 +107,15 @@ impl ClusterFiles {
             Self { conf, cib, crmsh_text: None, conf_path: conf_path.into(), cib_path: cib_path.into() };
         files.check_supported()?;
         Ok(files)
+    }
+
+    /// Without a quorum provider, Pacemaker cannot connect to Corosync.
+    fn require_quorum_provider(self) -> Result<Self, CommandError> {
+        if self.conf.value("quorum provider").is_some() {
+            return Ok(self);
+        }
+        let why = "Pacemaker cannot start without a quorum provider; add `provider: corosync_votequorum` to a section `quorum`";
+        Err(CommandError::at(&self.conf_path, why))
     }
 
     pub(crate) fn parse(&self) -> Result<Cib<'_>, CommandError> {
