@@ -101,18 +101,40 @@ fn assert_findings(result: &FailEachResult, rules: &[&str]) {
 
 #[test]
 #[ignore = "host tier: slow"]
-fn a_differing_line_with_a_duration_is_not_tested() {
+fn a_line_with_a_duration_is_compared() {
     let Some(labs) = Labs::with_namespaces(User::Current) else { return };
-    for (error_path, is_compared) in [("mode=none", false), ("mode=disk", true)] {
-        let script = format!("mode=$(cat heartbeat_mode) || {error_path}; echo $mode, took $(date +%N) ns");
-
-        let result = FailEach::new(&labs).run(&script);
-
-        assert_findings(&result, &[]);
-        let lists_rule = |lines: &[String]| lines.iter().any(|line| line.starts_with("wrong-output"));
-        assert_eq!(lists_rule(result.verdict.checked()), is_compared, "{result:#?}");
-        assert_eq!(lists_rule(result.verdict.untested()), !is_compared, "{result:#?}");
+    for (error_path, rules) in [("mode=none", &["wrong-output"][..]), ("mode=disk", &[])] {
+        let script =
+            format!("t=0; mode=$(cat heartbeat_mode) || {{ t=1; {error_path}; }}; echo $mode, took $t s");
+        assert_findings(&FailEach::new(&labs).run(&script), rules);
     }
+}
+
+#[test]
+#[ignore = "host tier: slow"]
+fn an_added_line_is_inconclusive_until_it_is_accepted() {
+    let Some(labs) = Labs::with_namespaces(User::Current) else { return };
+    let script = "mkdir c || { echo retrying; mkdir c; }";
+
+    let result = FailEach::new(&labs).run(script);
+    assert_eq!(verdict_status(&result), 3, "{result:#?}");
+    assert_contains_all(
+        result.verdict.reasons()[0],
+        &["\"retrying\"", "--ignore-rule 'mkdir:*=wrong-output'"],
+    );
+
+    let result = FailEach::new(&labs).options("--ignore-rule mkdir:*=wrong-output").run(script);
+    assert_eq!(verdict_status(&result), 0, "{result:#?}");
+}
+
+#[test]
+fn an_errno_that_a_write_cannot_return_is_refused() {
+    let Some(labs) = labs_with_tool(TOOL) else { return };
+    labs.expect_error(
+        "fail-each --errno EAGAIN -- ./tool",
+        2,
+        "a write to the tree cannot fail with this error",
+    );
 }
 
 /// Defines a test in which the first script violates only `rule`, and the second script passes.
@@ -157,7 +179,7 @@ broken_and_correct! {
         rule: "wrong-state",
         setup: "mkdir c",
         broken: "r=c/heartbeat/$$; mkdir $r || mkdir $r; echo created $r",
-        correct: "r=c/heartbeat/$$; mkdir $r || { echo retrying; mkdir $r; } && echo created $r",
+        correct: "r=c/heartbeat/$$; mkdir $r || { echo retrying >&2; mkdir $r; } && echo created $r",
     }
 
     #[ignore = "host tier: slow"]

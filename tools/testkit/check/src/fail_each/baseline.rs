@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
 
 use super::crash_reports::{self, without_valgrind};
-use super::expected_text::ExpectedText;
+use super::expected_text::{Difference, ExpectedText};
 use super::output_lines::Names;
 use super::state::{Kind, State};
 use super::trial::Trial;
@@ -38,7 +38,7 @@ pub(super) struct Baseline {
     pub(super) expected: BTreeMap<String, Expected>,
     /// The [calls](Self::calls) that every control run makes.
     pub(super) common_calls: BTreeSet<(String, String)>,
-    pub(super) stdout: ExpectedText,
+    stdout: ExpectedText,
     pub(super) stderr: ExpectedText,
     pub(super) is_stdout_truncated: bool,
     pub(super) names: Names,
@@ -51,7 +51,9 @@ pub(super) struct Baseline {
 impl Baseline {
     pub(super) fn new(controls: &[Trial], command: &[OsString]) -> Self {
         let commands: Vec<_> = controls.iter().map(|control| &control.command).collect();
-        let stdouts: Vec<_> = commands.iter().map(|run| without_valgrind(&run.stdout)).collect();
+        let names = Names::new(controls, command);
+        let stdouts: Vec<_> =
+            commands.iter().map(|run| names.without_durations(&without_valgrind(&run.stdout))).collect();
         let stderrs: Vec<_> = commands.iter().map(|run| without_valgrind(&run.stderr)).collect();
 
         let mut baseline = Self {
@@ -61,7 +63,7 @@ impl Baseline {
             stdout: ExpectedText::learn(&stdouts),
             stderr: ExpectedText::learn(&stderrs),
             is_stdout_truncated: commands.iter().any(|run| run.is_truncated),
-            names: Names::new(controls, command),
+            names,
             crash_reports: most_lines(controls.iter().flat_map(crash_reports::find)),
             suspicious_lines: most_lines(controls.iter().flat_map(crash_reports::find_suspicious)),
         };
@@ -71,6 +73,10 @@ impl Baseline {
         let calls = controls.iter().map(|control| baseline.calls(control));
         baseline.common_calls = calls.reduce(|common, calls| &common & &calls).unwrap_or_default();
         baseline
+    }
+
+    pub(super) fn compare_stdout(&self, stdout: &str) -> Difference {
+        self.stdout.compare(&self.names.without_durations(&without_valgrind(stdout)))
     }
 
     /// The name and the generic path of each call of a run.

@@ -70,6 +70,13 @@ impl Target {
         for control in controls {
             for (index, call) in control.calls.iter().enumerate().filter(|(_, call)| matches(selection, call))
             {
+                if call.call == "write" && matches!(&*errno, "EAGAIN" | "EWOULDBLOCK") {
+                    return Err(CommandError::usage(format!(
+                        "--errno {errno}: a write to the tree cannot fail with this error; choose another, or select \
+                         the other calls with --calls 'mkdir,rmdir,symlink,unlink,read:*'"
+                    )));
+                }
+
                 let path = baseline.generic(&call.path);
                 let pattern =
                     path.replace(|char: char| char == char::REPLACEMENT_CHARACTER || char.is_control(), "*");

@@ -248,7 +248,7 @@ impl Experiment<'_> {
             trial: trial.map_err(|error| error.message),
             findings: None,
             note: None,
-            has_excused_output: false,
+            has_only_added_lines: false,
             excused_removals: Vec::new(),
             duration: Duration::ZERO,
         };
@@ -282,7 +282,7 @@ impl Experiment<'_> {
         if run.fault.was_reached(trial, &baseline) {
             run.findings = Some(rules::check_trial(&baseline, &run.fault, trial));
             run.note = rules::possible_crash(&baseline, trial);
-            run.has_excused_output = rules::has_excused_output(&baseline, &trial.command);
+            run.has_only_added_lines = rules::has_only_added_lines(&baseline, &trial.command);
             run.excused_removals = rules::excused_removals(&baseline, &run.fault, trial);
         }
     }

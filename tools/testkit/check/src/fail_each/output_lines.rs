@@ -1,9 +1,10 @@
-//! Tells a command's results on standard output from its remarks about errors and durations.
+//! Finds the durations on a command's standard output, and the error message of a command that has failed.
 //!
 //! Only the words of a line can tell. The user's names are not among them, so that a cluster may be called `error`.
 
 use std::collections::BTreeSet;
 use std::ffi::OsString;
+use std::ops::Range;
 
 use super::state::Kind;
 use super::trial::Trial;
@@ -11,6 +12,8 @@ use super::trial::Trial;
 const DIAGNOSTIC_WORDS: &str = "again attempt attempted attempting attempts can't cannot couldn't errno error errors \
     fail failed failing fails failure failures retried retries retry retrying unable unknown warn warning warnings";
 const TIMING_WORDS: [&str; 2] = ["took", "elapsed"];
+const TIME_UNITS: &str =
+    "ns us µs ms s sec secs second seconds millisecond milliseconds m min minute minutes";
 
 /// The names of the items in the trees, and those among the command's arguments.
 pub(super) struct Names(BTreeSet<String>);
@@ -44,9 +47,15 @@ impl Names {
         words.iter().any(is_listed) || words.windows(2).any(|pair| pair == ["could", "not"])
     }
 
-    /// Whether `line` reports a duration, which a retry may change.
-    pub(super) fn is_timing(&self, line: &str) -> bool {
-        self.words(line, &[]).iter().any(|word| TIMING_WORDS.contains(&word.as_str()))
+    /// Replaces each reported duration with `*`. A retry may change it, although the control runs agree.
+    pub(super) fn without_durations(&self, output: &str) -> String {
+        let mask = |line: &str| {
+            let word =
+                self.words(line, &[]).into_iter().find(|word| TIMING_WORDS.contains(&word.as_str()))?;
+            let duration = duration_near(line, line.to_ascii_lowercase().find(&word)?)?;
+            Some(format!("{}*{}", &line[..duration.start], &line[duration.end..]))
+        };
+        output.lines().map(|line| mask(line).unwrap_or_else(|| line.into()) + "\n").collect()
     }
 
     /// The words of `line` in lower case, without the first occurrence of each name and each token of `replaced`.
@@ -63,6 +72,26 @@ impl Names {
         }
         words
     }
+}
+
+/// The first duration after `position`, or else the last one before it. It consists of numbers and their units.
+fn duration_near(line: &str, position: usize) -> Option<Range<usize>> {
+    let mut durations = Vec::<Range<usize>>::new();
+    let mut start = 0;
+    for word in line.split(|char: char| char.is_ascii() && !char.is_ascii_alphanumeric() && char != '.') {
+        let end = start + word.len();
+        let is_number = word.starts_with(|char: char| char.is_ascii_digit());
+        let is_unit = TIME_UNITS.split(' ').any(|unit| unit == word.trim_end_matches('.'));
+        match durations.last_mut() {
+            Some(last) if (is_number || is_unit) && matches!(&line[last.end..start], " " | ":" | ",") => {
+                last.end = end
+            }
+            _ if is_number => durations.push(start..end),
+            _ => {}
+        }
+        start = end + 1;
+    }
+    durations.iter().find(|duration| duration.start > position).or(durations.last()).cloned()
 }
 
 /// Splits a text without splitting a name such as `fail-over.example.com`.

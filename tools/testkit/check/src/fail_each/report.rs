@@ -26,8 +26,6 @@ use crate::results::summary::{JsonResult, Summary};
 const KEPT_CHARS: usize = 1024;
 /// How many of each stream's last lines the text shows for a failed run.
 const SHOWN_LINES: usize = 3;
-const EXCUSED_OUTPUT: &str =
-    "wrong-output in lines with a duration, which differed; print durations on standard error";
 
 impl JsonResult for FailEachResult {
     const SUITE: Suite = Suite { name: "uo2cb fail-each", class: "fail-each" };
@@ -96,8 +94,8 @@ pub(super) struct Run {
     pub(super) findings: Option<Vec<Finding>>,
     /// Describes output that suggests a crash.
     pub(super) note: Option<String>,
-    /// Whether the output differs in a line with a duration.
-    pub(super) has_excused_output: bool,
+    /// If so, a finding of `wrong-output` proves nothing.
+    pub(super) has_only_added_lines: bool,
     pub(super) excused_removals: Vec<String>,
     pub(super) duration: Duration,
 }
@@ -135,9 +133,6 @@ impl<'a> Report<'a> {
         let known_messages = self.messages.len();
         if let Some(note) = &run.note {
             self.add_message("note:", note, &name);
-        }
-        if verdict.untested().iter().any(|subject| subject == EXCUSED_OUTPUT) {
-            self.add_message("note:", "a line with a duration differs from the control runs", &name);
         }
         if result != Outcome::Pass {
             for reason in verdict.reasons() {
@@ -288,12 +283,6 @@ impl Run {
                     config.errno
                 ));
             }
-            if self.has_excused_output && rules.contains(&Rule::WrongOutput) {
-                evidence.not_tested(EXCUSED_OUTPUT);
-                if findings.iter().all(|finding| finding.rule != Rule::WrongOutput) {
-                    rules.retain(|rule| *rule != Rule::WrongOutput);
-                }
-            }
 
             for path in &self.excused_removals {
                 evidence.not_tested(format!("restoring {path}, which a failed run had removed"));
@@ -303,7 +292,15 @@ impl Run {
                 evidence.observe(rule.name());
             }
             for finding in findings.iter().filter(|finding| rules.contains(&finding.rule)) {
-                evidence.violation(format!("{name}: {}: {}", finding.rule.name(), finding.text));
+                if finding.rule == Rule::WrongOutput && self.has_only_added_lines {
+                    let option = shell_quote([format!("{}:*=wrong-output", self.fault.target.call)]);
+                    evidence.observation_gap(format!(
+                        "{name}: {}; if that is no wrong answer, print it on standard error, or add --ignore-rule {option}",
+                        finding.text
+                    ));
+                } else {
+                    evidence.violation(format!("{name}: {}: {}", finding.rule.name(), finding.text));
+                }
             }
         }
         evidence.verdict("all rules are ignored; remove one from --ignore-rule")

@@ -112,7 +112,11 @@ fn check_result(baseline: &Baseline, fault: &Fault, trial: &Trial) -> Vec<Findin
     if command.exit == Exit::Status(0) {
         if !fault.target.misleads() {
             add(Rule::WrongState, ", but the state differs", state_differences(baseline, trial));
-            add(Rule::WrongOutput, ", but its output differs", output_differences(baseline, command));
+            add(
+                Rule::WrongOutput,
+                ", but its output differs",
+                describe_lines(&output_difference(baseline, command)),
+            );
         }
     } else {
         let damage = Damage::assess(baseline, fault, trial);
@@ -166,7 +170,7 @@ pub(super) fn has_usual_result(
 }
 
 pub(super) fn has_usual_output(baseline: &Baseline, trial: &Trial) -> bool {
-    output_differences(baseline, &trial.command).is_empty()
+    output_difference(baseline, &trial.command).is_empty()
 }
 
 pub(super) fn list(details: &[String], separator: &str) -> String {
@@ -236,32 +240,26 @@ fn describe_value(path: &str, kind: Kind, difference: &Difference) -> String {
     }
 }
 
-fn output_differences(baseline: &Baseline, command: &Execution) -> Vec<String> {
+fn output_difference(baseline: &Baseline, command: &Execution) -> Difference {
     if baseline.is_stdout_truncated {
-        return Vec::new();
+        return Difference::default();
     }
-    let mut difference = baseline.stdout.compare(&without_valgrind(&command.stdout));
-    difference.missing.retain(|line| !baseline.names.is_timing(line));
-    difference.extra.retain(|line| !baseline.names.is_timing(line));
+    let mut difference = baseline.compare_stdout(&command.stdout);
     if difference.missing.is_empty() {
-        difference.extra.retain(|line| !line.is_empty() && !baseline.names.is_diagnostic(line, &[]));
+        difference.extra.retain(|line| !line.is_empty());
     }
-    describe_lines(&difference)
+    difference
 }
 
-/// Whether a successful run differs from the control runs in a line that [`output_differences`] excuses because it has a
-/// duration. The rest of that line may be a wrong answer.
-pub(super) fn has_excused_output(baseline: &Baseline, command: &Execution) -> bool {
-    if command.exit != Exit::Status(0) || baseline.is_stdout_truncated {
-        return false;
-    }
-    let Difference { missing, extra } = baseline.stdout.compare(&without_valgrind(&command.stdout));
-    missing.iter().chain(&extra).any(|line| baseline.names.is_timing(line))
+/// Whether a successful command has printed all that the control runs print. Any further line may be a remark about a
+/// retry, or a wrong answer.
+pub(super) fn has_only_added_lines(baseline: &Baseline, command: &Execution) -> bool {
+    command.exit == Exit::Status(0) && output_difference(baseline, command).missing.is_empty()
 }
 
 /// Finds a status command that takes a failed read for an answer such as "offline", with that answer's exit status.
 fn answer_without_error(baseline: &Baseline, command: &Execution) -> Vec<String> {
-    let difference = baseline.stdout.compare(&without_valgrind(&command.stdout));
+    let difference = baseline.compare_stdout(&command.stdout);
     let reports_error = !baseline.stderr.compare(&without_valgrind(&command.stderr)).extra.is_empty()
         || difference.extra.iter().any(|line| baseline.names.is_diagnostic(line, &difference.missing));
     if reports_error

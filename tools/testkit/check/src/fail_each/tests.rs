@@ -19,7 +19,7 @@ use serde_json::json;
 use super::baseline::Baseline;
 use super::execution::{Execution, Exit};
 use super::fault::{Persistence, Target, selection};
-use super::rules::{check_trial, has_excused_output, has_usual_result, possible_crash};
+use super::rules::{check_trial, has_only_added_lines, has_usual_output, has_usual_result, possible_crash};
 use super::state::{Entry, Kind, State};
 use super::trial::Trial;
 
@@ -210,29 +210,38 @@ fn success_needs_the_state_of_the_control_runs() {
 #[test]
 fn success_needs_the_output_of_the_control_runs() {
     tool("", "out pid $$; out took 1 s")
-        .expect("out retrying; out; out pid $$; out took 2 s", "")
-        .expect("", "wrong-output: no line 'pid *'")
-        .expect("out failed", "wrong-output: 'failed' instead of 'pid *'")
-        .expect("out pid $$; out x", "wrong-output: an extra line 'x'");
+        .expect("out; out pid $$; out took 2 s", "")
+        .expect("out took 1 s", "wrong-output: no line 'pid *'")
+        .expect("out failed; out took 1 s", "wrong-output: 'failed' instead of 'pid *'")
+        .expect("out pid $$; out x; out took 1 s", "wrong-output: an extra line 'x'");
     tool("", "out x; truncated").expect("out y", "").fails("!read a; out y", "");
 }
 
 #[test]
-fn a_line_with_a_duration_is_excused_only_if_it_differs() {
-    let tool = tool("", "out mode disk, elapsed $$");
-    for (record, is_excused) in [
-        ("out mode disk, elapsed $$", false),
-        ("out mode disk, elapsed $$; out retrying", false),
-        ("out mode none, elapsed $$", true),
-        ("out mode disk, elapsed $$; out took 1 s", true),
-        ("", true),
-        ("exit 1", false),
-    ] {
-        assert_eq!(
-            has_excused_output(&tool.baseline(), &tool.trial(record, 3).command),
-            is_excused,
-            "{record}"
+fn only_the_duration_in_a_line_is_ignored() {
+    tool("", "out port 7777, took 0 s, 3 nodes")
+        .expect("out port 7777, took 1m 2.5s, 3 nodes", "")
+        .expect(
+            "out port 0, took 0 s, 3 nodes",
+            "wrong-output: 'port 0, took *, 3 nodes' instead of 'port 7777, took *, 3 nodes'",
+        )
+        .expect(
+            "out port 7777, took 0 s, 2 nodes",
+            "wrong-output: 'port 7777, took *, 2 nodes' instead of 'port 7777, took *, 3 nodes'",
         );
+    tool("", "out n1 up (0:00:00 elapsed)").expect("out n1 up (0:00:01 elapsed)", "");
+    tool("", "out elapsed_ms=3").expect("out elapsed_ms=1003", "");
+}
+
+#[test]
+fn no_word_excuses_an_added_line() {
+    let tool = tool("", "out checked");
+    for (record, is_only_added) in
+        [("out n1 failed; out checked", true), ("out n1 broken; out checked", true), ("out n1 failed", false)]
+    {
+        let trial = tool.trial(record, 3);
+        assert!(!has_usual_output(&tool.baseline(), &trial), "{record}");
+        assert_eq!(has_only_added_lines(&tool.baseline(), &trial.command), is_only_added, "{record}");
     }
 }
 
