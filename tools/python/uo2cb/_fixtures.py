@@ -21,7 +21,7 @@ from ._options import _checked_options, _merge_options, _requested_options
 from ._program import (
     Words,
 )
-from ._surrounding import SurroundingNode, _resettable_state, _surrounding_runtime_dir
+from ._surrounding import SurroundingNode, _changes_to_reset, _surrounding_runtime_dir
 
 _DEFAULT_LAB_OPTIONS = ["--nodes", "3", "--mode", "user"]
 _T = TypeVar("_T", bound=Union[Node, Lab])
@@ -217,17 +217,17 @@ class _Resetter:
                 self._reset_once(self.item, needed)
 
         is_observed = request.scope != "function" and fixturedef.argname not in own
-        before = self._state() if is_observed else None
+        before = self._changes() if is_observed else None
         outcome = yield
-        if before is not None and not outcome.excinfo and self._state() not in (before, None):
+        if before is not None and not outcome.excinfo and (self._changes() or set()) - before:
             self._changed[fixturedef] = None
             request.addfinalizer(lambda: self._changed.pop(fixturedef, None))
 
     @staticmethod
-    def _state() -> object:
+    def _changes() -> set[str] | None:
         """Return None while a fixture's mocks hide the node."""
         try:
-            return _resettable_state()
+            return _changes_to_reset()
         except Exception:
             return None
 

@@ -5,7 +5,6 @@ from __future__ import annotations
 import contextlib
 import fcntl
 import functools
-import glob
 import os
 import re
 import shlex
@@ -16,7 +15,7 @@ from ._errors import (
     UsageError,
     WaitTimeoutError,
 )
-from ._local import _ControlSocket, _LocalNode
+from ._local import _LocalNode
 from ._log import _Log, _parse_log
 from ._node import CONFIG_PATH
 from ._options import _group_options
@@ -34,14 +33,6 @@ _IS_IN_SANDBOX = os.path.isdir("/run/world/trees")
 # How long a failure report waits for a line that the node may have suppressed, in seconds.
 _SUPPRESSED_LINE_TIMEOUT = 1.0
 _RESET_RECORD = re.compile(rb'^(\{"about":"reset"|\S+ INFO +reset \d+ done).*\n', re.MULTILINE)
-_RESET_PATHS = [
-    "/etc/ocfs2",
-    *(f"/etc/{directory}/o2cb" for directory in ("default", "sysconfig", "conf.d")),
-    "/etc/systemd/system",
-    "/run/systemd/system",
-    *(f"/etc/rc{level}.d" for level in range(2, 6)),
-]
-_RESET_SETTINGS = ["/proc/filesystems", "/proc/sys/fs/ocfs2/nm/hb_ctl_path"]
 # The layout of struct flock.
 _FLOCK_FORMAT = "hhqqi4x"
 
@@ -66,31 +57,14 @@ def _surrounding_fallback_notice() -> str | None:
     return f"uo2cb: the surrounding node is {_USING_FALLBACK}, which does not isolate the host (uo2cb help platforms)"
 
 
-def _resettable_state() -> object:
-    """Describe what a reset of the surrounding node would restore, without any call on its trees."""
+def _changes_to_reset() -> set[str] | None:
+    """Return a line for each thing that a reset of the surrounding node would restore. None if there is no such node."""
     runtime_dir = _surrounding_runtime_dir()
     if runtime_dir is None or not any(runtime_dir.glob("*.sock")):
         return None
-    daemon = _ControlSocket(runtime_dir)
-    response = daemon.send({"request": "status"})
-    daemon.close()
-    if response is None:
-        return None
-
-    # Heartbeats change the other parts of the status.
-    status = response["status"]
-    for member in status["cluster"]["nodes"] if status["cluster"] else []:
-        del member["up"]
-    regions = [(region["name"], bool(region["disk"]) or region["up"]) for region in status["regions"]]
-
-    files = {}
-    for path in [*_RESET_PATHS, *(found for top in _RESET_PATHS for found in glob.glob(f"{top}/**", recursive=True))]:
-        with contextlib.suppress(OSError):
-            files[path] = None if os.path.isdir(path) else os.lstat(path).st_mtime_ns
-    for path in _RESET_SETTINGS:
-        with contextlib.suppress(OSError):
-            files[path] = hash(Path(path).read_bytes())
-    return status["heartbeat_mode"], status["cluster"], regions, files, os.uname().nodename
+    variables = {"UO2CB_RUNTIME_DIR": str(runtime_dir), "UO2CB_MOUNT": CONFIG_PATH, **NODE_COMMAND_ENV}
+    stdout, _ = _run_program("reset", ["reset", "--list-changes"], variables)
+    return set(stdout.splitlines())
 
 
 def _whole_file_lock(kind: int) -> bytes:

@@ -2,6 +2,8 @@
 
 use clap::Args;
 use uo2cb_node::control::Client;
+use uo2cb_process::print_text;
+use uo2cb_protocol::CallFaultState;
 use uo2cb_sandbox::reset::{InitialState, own_node};
 use uo2cb_sys::error::{CommandError, warn};
 
@@ -11,7 +13,8 @@ use crate::cli::common_args::NodeSelector;
 ///
 /// Stops the node's heartbeats, ends holds, watches and blocked calls, and restores its tree, settings and
 /// faults. Inside `uo2cb run`, it also restores /etc/ocfs2, /etc/default/o2cb, /dlm, and the emulated modules
-/// and services. The contents of disks are not restored.
+/// and services. The contents of disks are not restored. The command fails if it removes a call fault that was
+/// never injected.
 ///
 /// A node is refused if it belongs to a lab, has a bridge, or was started with --kernel or a fence action. See
 /// `uo2cb help resetting-a-node`.
@@ -25,6 +28,9 @@ Examples:
 pub(crate) struct Reset {
     #[command(flatten)]
     selector: NodeSelector,
+    /// Change nothing, and print a line for each thing that a reset of the sandbox would restore (for the pytest plugin)
+    #[arg(long, hide = true)]
+    list_changes: bool,
 }
 
 impl Reset {
@@ -37,34 +43,45 @@ impl Reset {
         let sandbox = InitialState::of(&node)?;
         let name = node.name();
 
-        // The daemon goes first, so that nothing has changed if it refuses.
-        let result = reset_daemon(&mut node.client());
-        if let Some(sandbox) = sandbox {
-            return result.and_then(|()| sandbox.restore());
+        if self.list_changes {
+            let changes = sandbox.map(|sandbox| sandbox.changes(&mut node.client())).transpose()?;
+            print_text(&String::from_iter(changes.into_iter().flatten().map(|change| change + "\n")));
+            return Ok(());
         }
 
-        result.map_err(|error| CommandError { message: format!("{name}: {}", error.message), ..error })?;
-        if self.selector.mount_point().is_none() {
-            warn(&format!("no --mount given; selected the node at {name}"));
+        // The daemon goes first, so that nothing has changed if it refuses.
+        let result = reset_daemon(&mut node.client());
+        let unused_faults = match sandbox {
+            Some(sandbox) => result.and_then(|unused| sandbox.restore().map(|()| unused))?,
+            None => {
+                let unused = result.map_err(|error| CommandError {
+                    message: format!("{name}: {}", error.message),
+                    ..error
+                })?;
+                if self.selector.mount_point().is_none() {
+                    warn(&format!("no --mount given; selected the node at {name}"));
+                }
+                unused
+            }
+        };
+
+        if unused_faults.is_empty() {
+            return Ok(());
         }
-        Ok(())
+        Err(CommandError::new(format!(
+            "the node has been reset, but {}; correct the rule, or remove it first with `uo2cb call-fault none`",
+            unused_faults.join(", and ")
+        )))
     }
 }
 
-/// Resets the daemon, and warns about each unused call fault that the reset has removed.
-fn reset_daemon(client: &mut Client) -> Result<(), CommandError> {
-    let before = client.add_call_faults(&[])?;
+/// Resets the daemon, and describes each unused call fault that the reset has removed.
+fn reset_daemon(client: &mut Client) -> Result<Vec<String>, CommandError> {
+    let mut removed = client.add_call_faults(&[])?;
     client.reset()?;
 
     // The rules of `--call-fault` are active again, and can still be injected.
     let restored = client.add_call_faults(&[])?;
-    for removed in before {
-        if restored.iter().any(|fault| fault.rule == removed.rule) {
-            continue;
-        }
-        if let Some(warning) = removed.unused_warning() {
-            warn(&warning);
-        }
-    }
-    Ok(())
+    removed.retain(|removed| restored.iter().all(|fault| fault.rule != removed.rule));
+    Ok(removed.iter().filter_map(CallFaultState::unused_warning).collect())
 }

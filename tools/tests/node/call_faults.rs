@@ -95,6 +95,8 @@ fn bad_rules_are_rejected_and_unused_ones_are_reported() {
         expect_exit(labs.command("run --call-fault mkdir:*=EIO -- sh -c").arg(script), status);
     }
 
+    expect_exit(labs.command("run -- uo2cb call-fault").arg("mkdir:typo=EIO"), 125);
+
     labs.ok("lab up --nodes 2 --mode user");
     labs.ok("lab call-fault all mkdir:A=EPERM");
     labs.expect_error("lab run 2 -- mkdir /sys/kernel/config/cluster/c/heartbeat/A", 1, "not permitted");

@@ -14,7 +14,7 @@ use std::io;
 use std::path::Path;
 
 use self::path_fd::PathFd;
-pub use self::saved_files::SavedFiles;
+pub use self::saved_files::{ChangedFile, SavedFiles};
 pub use self::temp_dir::TempDir;
 
 /// Removes `path` with everything below it. If `path` is a symlink, only the link is removed. A missing path is not

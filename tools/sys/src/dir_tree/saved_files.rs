@@ -2,6 +2,7 @@
 
 use std::ffi::{OsStr, OsString};
 use std::fs::{self, Metadata, Permissions};
+use std::hash::{DefaultHasher, Hash, Hasher};
 use std::io::{self, Read, Write};
 use std::os::unix::ffi::OsStringExt;
 use std::os::unix::fs::{MetadataExt, PermissionsExt, chown};
@@ -29,12 +30,12 @@ struct Location {
 }
 
 /// The mount on which a file lies.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, PartialEq, Serialize, Deserialize)]
 struct Mount {
     root: Identity,
 }
 
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, PartialEq, Serialize, Deserialize)]
 enum Entry {
     Missing,
     /// An entry that is left alone, because it is shared with the host, unreadable, or a special file.
@@ -44,7 +45,7 @@ enum Entry {
     Directory(Inode, Vec<(OsString, Entry)>),
 }
 
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, PartialEq, Serialize, Deserialize)]
 struct Inode {
     mode: u32,
     uid: u32,
@@ -102,6 +103,41 @@ impl SavedFiles {
             entry.restore(&dir, path.file_name().unwrap_or_default())?;
         }
         Ok(())
+    }
+
+    /// The files that [`restore`](Self::restore) would change.
+    pub fn changes(&self, top: &Path) -> io::Result<Vec<ChangedFile>> {
+        let mut changes = Vec::new();
+        for (path, location, entry) in &self.0 {
+            let path = Path::new(path);
+            let (dir, missing) = descend(top, Path::new(&location.resolved))?;
+            if missing.is_empty() {
+                entry.compare(&dir, path, &mut changes)?;
+            } else if !matches!(entry, Entry::Missing | Entry::Ignored) {
+                changes.push(ChangedFile::new(path, entry, &Entry::Missing));
+            }
+        }
+        Ok(changes)
+    }
+}
+
+/// A file that differs from its record. Its times do not count.
+pub struct ChangedFile {
+    /// The path under which it was recorded.
+    pub path: PathBuf,
+    /// Whether it is a regular file that is new and empty.
+    pub is_new_and_empty: bool,
+    /// Identifies its present type, mode and contents.
+    pub checksum: u64,
+}
+
+impl ChangedFile {
+    fn new(path: &Path, saved: &Entry, current: &Entry) -> Self {
+        let mut hasher = DefaultHasher::new();
+        format!("{current:?}").hash(&mut hasher);
+        let is_new_and_empty =
+            matches!((saved, current), (Entry::Missing, Entry::File(_, content)) if content.is_empty());
+        Self { path: path.into(), is_new_and_empty, checksum: hasher.finish() }
     }
 }
 
@@ -186,6 +222,33 @@ impl Entry {
             }
         }
         Ok(Self::Directory(inode, children))
+    }
+
+    /// `parent` is the directory of `path`.
+    fn compare(&self, parent: &PathFd, path: &Path, changes: &mut Vec<ChangedFile>) -> io::Result<()> {
+        let name = path.file_name().unwrap_or_default();
+        match (self, parent.lookup(name)?) {
+            (Self::Ignored, _) => {}
+            (Self::Directory(inode, children), Some(dir))
+                if dir.metadata().is_ok_and(|found| found.is_dir() && inode.matches(&found)) =>
+            {
+                for added in
+                    dir.names()?.iter().filter(|name| children.iter().all(|(known, _)| known != *name))
+                {
+                    Self::Missing.compare(&dir, &path.join(added), changes)?;
+                }
+                for (name, child) in children {
+                    child.compare(&dir, &path.join(name), changes)?;
+                }
+            }
+            _ => {
+                let current = Self::read(parent, name, &[])?;
+                if current != *self {
+                    changes.push(ChangedFile::new(path, self, &current));
+                }
+            }
+        }
+        Ok(())
     }
 
     fn restore(&self, dir: &PathFd, name: &OsStr) -> io::Result<()> {

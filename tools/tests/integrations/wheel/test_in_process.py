@@ -189,6 +189,38 @@ def test_a_reset_never_erases_a_module_fixture(pytester):
     result.stdout.fnmatch_lines(["*would erase what the fixture cluster has set up*"])
 
 
+@pytest.mark.parametrize(
+    ("change", "is_undone"),
+    [
+        ("threshold.write_text('40')", False),
+        ("threshold.write_text('40'); threshold.write_text('31')", True),
+        ("conf.write_text(conf.read_text())", True),
+        ("request.addfinalizer(hold().kill)", False),
+    ],
+)
+def test_a_module_fixture_is_judged_by_what_it_leaves(pytester, change, is_undone):
+    module = """
+import pathlib, subprocess, pytest
+
+threshold = pathlib.Path("/sys/kernel/config/cluster/c/heartbeat/dead_threshold")
+conf = pathlib.Path("/etc/ocfs2/cluster.conf")
+
+def hold():
+    process = subprocess.Popen(["uo2cb", "hold", "R"], stdout=subprocess.PIPE)
+    process.stdout.readline()
+    return process
+
+@pytest.fixture(scope="module")
+def prepared(request): CHANGE
+
+@pytest.mark.parametrize("repeat", [1, 2])
+def test_it(prepared, node, repeat): pass
+"""
+    pytester.makepyfile(module.replace("CHANGE", change))
+    result = run_inside(pytester, "run --heartbeat-mode user --nodes n1=127.0.0.1 --local n1 --region R")
+    result.assert_outcomes(passed=2 if is_undone else 1, errors=0 if is_undone else 1)
+
+
 def test_a_test_fails_if_its_fixture_was_erased(pytester):
     module = """
 import pathlib, pytest
@@ -197,7 +229,7 @@ import pathlib, pytest
 def conf():
     path = pathlib.Path("/etc/ocfs2/cluster.conf")
     path.parent.mkdir(exist_ok=True)
-    path.write_text("")
+    path.write_text("# prepared")
 
 def test_before(conf): pass
 def test_unrelated(node): pass

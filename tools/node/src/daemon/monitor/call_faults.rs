@@ -1,5 +1,6 @@
 //! Applies [`CallFault`] rules to the calls that arrive through a mount.
 
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
@@ -30,8 +31,8 @@ pub(crate) struct CallFaults {
     /// Whether `rules` is not empty. Calls on a node without rules read only this flag.
     is_active: AtomicBool,
     rules: Mutex<Vec<Rule>>,
-    /// The rules of the node's options that have not affected a call yet. Unlike the counters, this survives a reset.
-    pub(crate) unused_initial_rules: Mutex<Vec<String>>,
+    /// Whether each rule of the node's options has affected a call. Unlike the counters, this survives a reset.
+    pub(crate) initial_rules: Mutex<BTreeMap<String, bool>>,
     /// The removal flags of removed rules. A flag lives as long as a call that its rule has blocked.
     removed: Mutex<Vec<Weak<AtomicBool>>>,
     /// The calls since the first of the present rules was added. Locked after `rules`.
@@ -296,7 +297,9 @@ impl Monitor {
         let path = escape_bytes(&path);
         rule.state.injected += 1;
         if rule.state.first_call.is_none() {
-            self.call_faults.unused_initial_rules.lock().retain(|unused| *unused != rule.state.rule);
+            if let Some(is_used) = self.call_faults.initial_rules.lock().get_mut(&rule.state.rule) {
+                *is_used = true;
+            }
             rule.state.first_call = Some(format!("{call} {path}"));
             rule.state.first_time = Some(unix_now(self.fast_clock()).into());
         }

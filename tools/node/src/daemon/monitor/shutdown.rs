@@ -46,12 +46,8 @@ impl Monitor {
     pub(crate) fn shut_down(&self) -> bool {
         self.enter(|state, now| state.engine.handle(now, Input::Shutdown));
         // Release the calls that rules block. The engine now rejects them.
-        let rules = self.call_faults.clear();
-        // A rule that the user has removed is no longer expected to affect a call.
-        self.call_faults
-            .unused_initial_rules
-            .lock()
-            .retain(|unused| rules.iter().any(|state| state.rule == *unused));
+        let mut rules = self.call_faults.clear();
+        rules.retain(|state| self.call_faults.initial_rules.lock().get(&state.rule) != Some(&true));
         for warning in rules.iter().filter_map(CallFaultState::unused_warning) {
             self.log.warn(&warning);
             self.unused_call_faults.lock().push(warning);

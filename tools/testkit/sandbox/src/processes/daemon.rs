@@ -19,7 +19,7 @@ use crate::kernel_modules::configfs_passthrough;
 use crate::paths::{CONFIG, DEBUGFS, RUNTIME_DIR_ENV, SYSFS};
 use crate::support::errors::sandbox_error;
 
-/// The exit status of a sandbox's daemon that has stopped cleanly, but has never injected a call fault of its options.
+/// The exit status of a sandbox's daemon that has stopped cleanly, but has never injected one of its call faults.
 pub const UNUSED_FAULT_STATUS: i32 = 3;
 
 /// How long the daemon may take to leave its heartbeat regions. After that, all remaining processes are
@@ -92,7 +92,7 @@ pub(crate) fn check_stop(
         Some(SELF_FENCE_STATUS) => Err(exit_error(pid, status, runtime)),
         Some(UNUSED_FAULT_STATUS) if has_succeeded => Err(CommandError::with_status(
             125,
-            "the command has succeeded without meeting its --call-fault; correct or remove the rule",
+            "the command has succeeded without meeting its call fault; correct or remove the rule",
         )),
         _ => Ok(()),
     }

@@ -6,6 +6,7 @@
 mod mounts;
 mod semaphores;
 
+use std::collections::BTreeSet;
 use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
@@ -13,7 +14,7 @@ use std::{fs, io};
 
 use rustix::system::{sethostname, uname};
 use serde::{Deserialize, Serialize};
-use uo2cb_node::control::{Found, sockets_in};
+use uo2cb_node::control::{Client, Failure, Found, sockets_in};
 use uo2cb_sys::dir_tree::SavedFiles;
 use uo2cb_sys::error::CommandError;
 
@@ -21,8 +22,8 @@ use self::mounts::SavedMounts;
 use crate::config::Sandbox;
 use crate::file_server::sysctl_overlay::originals_dir;
 use crate::paths::{
-    CONFIG, DLM, RESET_MARKER, RUNTIME_DIR, STATE, WRITTEN_SETTINGS, backup_mount, dir_entries, files_dir,
-    in_root,
+    CLUSTER_CONF, CONFIG, DLM, RESET_MARKER, RUNTIME_DIR, STATE, WRITTEN_SETTINGS, backup_mount, dir_entries,
+    files_dir, in_root,
 };
 use crate::rootfs::shared_paths;
 use crate::support::errors::{ignore_missing, with_path};
@@ -36,6 +37,8 @@ pub const O2CB_FILES: [&str; 4] =
 #[derive(Debug, Serialize, Deserialize)]
 pub struct InitialState {
     files: SavedFiles,
+    /// The result of [`describe_node`].
+    node: BTreeSet<String>,
     kind: SandboxKind,
 }
 
@@ -45,6 +48,7 @@ enum SandboxKind {
         /// The result of [`namespace_ids`].
         ids: Vec<PathBuf>,
         hostname: OsString,
+        hb_ctl_path: Vec<u8>,
         mounts: SavedMounts,
     },
     Fallback {
@@ -80,6 +84,21 @@ fn hostname() -> OsString {
     OsStr::from_bytes(uname().nodename().to_bytes()).into()
 }
 
+fn hb_ctl_path() -> Vec<u8> {
+    fs::read("/proc/sys/fs/ocfs2/nm/hb_ctl_path").unwrap_or_default()
+}
+
+/// One line for each file of the daemon's trees, each hold and each call fault. This makes no call on the trees.
+fn describe_node(client: &mut Client) -> Result<BTreeSet<String>, Failure> {
+    let entries = client.snapshot()?.entries.into_iter();
+    let mut lines: BTreeSet<_> = entries.map(|entry| format!("{:?} {:?}", entry.path, entry.text)).collect();
+    lines.extend(client.add_call_faults(&[])?.iter().map(|fault| format!("call fault {}", fault.rule)));
+    for region in client.state()?.regions {
+        lines.extend((1..=region.holds).map(|number| format!("hold {number} of {:?}", region.name)));
+    }
+    Ok(lines)
+}
+
 impl InitialState {
     /// Records the state of the sandbox that this process is in.
     pub(crate) fn save_sandbox(sandbox: &Sandbox, modules_unloaded: bool) -> io::Result<()> {
@@ -92,8 +111,13 @@ impl InitialState {
         let files = SavedFiles::save(Path::new("/"), paths, &shared_paths::paths(&shared))?;
 
         let mounts = SavedMounts::save(modules_unloaded)?;
-        let kind = SandboxKind::Namespaces { ids: namespace_ids()?, hostname: hostname(), mounts };
-        Self { files, kind }.write(Path::new(RUNTIME_DIR))
+        let kind = SandboxKind::Namespaces {
+            ids: namespace_ids()?,
+            hostname: hostname(),
+            hb_ctl_path: hb_ctl_path(),
+            mounts,
+        };
+        Self::write(files, kind, Path::new(RUNTIME_DIR))
     }
 
     /// Records the state of the fallback whose private files are below `root`.
@@ -109,14 +133,16 @@ impl InitialState {
         let semaphores = &tracer.semaphores;
         let paths = O2CB_FILES.into_iter().chain(["/proc/sys"]).map(|path| in_root(root, path));
         let files = SavedFiles::save(&fallback_files_dir(semaphores), paths, &shared)?;
-        Self { files, kind: SandboxKind::Fallback { semaphores: semaphores.into() } }.write(runtime_dir)
+        Self::write(files, SandboxKind::Fallback { semaphores: semaphores.into() }, runtime_dir)
     }
 
-    fn write(&self, runtime_dir: &Path) -> io::Result<()> {
+    fn write(files: SavedFiles, kind: SandboxKind, runtime_dir: &Path) -> io::Result<()> {
         // The command has not started yet, so this is the only socket. If the daemon has already exited, the caller reports that.
         let Some(socket) = sockets_in(runtime_dir).pop() else { return Ok(()) };
+        let node =
+            Client::connect(&socket).and_then(|mut client| describe_node(&mut client)).unwrap_or_default();
         let path = record_path(&socket);
-        fs::write(&path, serde_json::to_vec(self)?).map_err(with_path(&path))
+        fs::write(&path, serde_json::to_vec(&Self { files, node, kind })?).map_err(with_path(&path))
     }
 
     /// Returns `None` if `uo2cb run` has not started the node.
@@ -139,6 +165,39 @@ impl InitialState {
             }
         }
         Ok(Some(state))
+    }
+
+    /// One line for each thing that a reset would restore. A line changes with the thing's contents.
+    pub fn changes(&self, client: &mut Client) -> Result<Vec<String>, CommandError> {
+        let failed =
+            |error| CommandError::new(format!("cannot compare the sandbox with its initial state: {error}"));
+        let mut changes: Vec<_> = describe_node(client)?.symmetric_difference(&self.node).cloned().collect();
+
+        let top = match &self.kind {
+            SandboxKind::Fallback { semaphores } => fallback_files_dir(Path::new(semaphores)),
+            SandboxKind::Namespaces {
+                hostname: initial_hostname, hb_ctl_path: initial_path, mounts, ..
+            } => {
+                changes.extend(mounts.changes().map_err(failed)?);
+                if hostname() != *initial_hostname {
+                    changes.push(format!("host name {:?}", hostname()));
+                }
+                if hb_ctl_path() != *initial_path {
+                    changes.push(format!("hb_ctl_path {}", hb_ctl_path().escape_ascii()));
+                }
+                "/".into()
+            }
+        };
+
+        for file in self.files.changes(&top).map_err(failed)? {
+            // `o2cb remove-cluster` leaves an empty file. A written setting stays even if it gets its old value again.
+            let is_harmless = file.is_new_and_empty && file.path.ends_with(&CLUSTER_CONF[1..])
+                || file.path.starts_with(WRITTEN_SETTINGS);
+            if !is_harmless {
+                changes.push(format!("{:?} {:x}", file.path, file.checksum));
+            }
+        }
+        Ok(changes)
     }
 
     /// Restores the recorded state. Call this after the daemon has been reset.

@@ -47,6 +47,14 @@ impl SavedMounts {
         Ok(Self { modules_unloaded, mounts: mounts.collect() })
     }
 
+    /// Describes the mounts that have appeared or disappeared.
+    pub(super) fn changes(&self) -> io::Result<Vec<String>> {
+        let current = Self::save(self.modules_unloaded)?.mounts;
+        let all = current.iter().chain(&self.mounts);
+        let changed = all.filter(|mount| current.contains(mount) != self.mounts.contains(mount));
+        Ok(changed.map(|(_, point)| format!("mount {point:?}")).collect())
+    }
+
     pub(super) fn restore(&self) -> io::Result<()> {
         let mut table = Mounts::read()?;
         while let Some(mount) = self.added_mount(&table) {
