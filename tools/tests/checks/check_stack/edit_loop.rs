@@ -52,6 +52,35 @@ fn a_known_failure_is_replayed_until_it_passes() {
 
 #[test]
 #[ignore = "host tier: needs python3"]
+fn a_saved_reproducer_is_minimized_by_the_next_full_check() {
+    let Some(labs) = labs_with_example(User::Current, &[NO_FENCING]) else { return };
+    let check = "lab check --nodes 2 --runs 1 --faults pause --detection-time 4s";
+    labs.expect_exit(&format!("{check} --no-minimize -- ./stack.py"), 1);
+
+    let (report, _) = labs.expect_exit(&format!("{check} -- ./stack.py"), 1);
+
+    assert_contains_all(&report, &["log: less check/reproducer-", "/minimal/merged.log"]);
+    let saved = fs::read_dir(labs.path("check/reproducers")).unwrap().next().unwrap().unwrap();
+    assert_contains_all(&fs::read_to_string(saved.path()).unwrap(), &["# minimized\n"]);
+    assert_eq!(fs::read_dir(labs.path("check/reproducers")).unwrap().count(), 1);
+}
+
+#[test]
+#[ignore = "host tier: needs python3"]
+fn a_missed_deadline_without_steps_quotes_the_stack_and_is_not_minimized() {
+    let Some(labs) = labs_with_example(User::Current, &[NO_FALSE_TIMEOUTS]) else { return };
+    let misspelled =
+        labs.read("stack.py").replace(r#"["uo2cb", "lab", "kill", node]"#, r#"["sh", "-c", "fence_typo"]"#);
+    create_executable::script(&labs.path("stack.py"), &misspelled);
+
+    let (report, _) = labs.expect_exit("lab check --timeout 40s -- ./stack.py", 1);
+
+    assert_contains_all(&report, &["[dead-not-removed]", "last output of the stack on n", "fence_typo"]);
+    assert!(!report.contains("reproducer"), "{report}");
+}
+
+#[test]
+#[ignore = "host tier: needs python3"]
 fn the_minimizer_shares_the_jobs() {
     let Some(labs) = labs_with_example(User::Current, &[NO_FENCING]) else { return };
     let mut check =
@@ -84,23 +113,4 @@ fn a_stack_that_starts_slowly_can_act_after_its_restart() {
 
     let report = replay(&labs, "0s kill-stack n3", "--timeout 10s -- ./stack.sh", 1);
     assert_contains_all(&report, &["[live-eviction]: n3 removed n1", "fault: "]);
-}
-
-#[test]
-#[ignore = "host tier: needs python3"]
-fn a_fence_loop_is_named_immediately_and_after_an_interrupt() {
-    let Some(labs) = labs_with_example(User::Current, &[NO_FALSE_TIMEOUTS]) else { return };
-    let fence_after_reboot = "#!/bin/sh
-        mkdir $UO2CB_DATA/booted || uo2cb lab kill $UO2CB_NODE
-        exec ./stack.py";
-    create_executable::script(&labs.path("stack.sh"), fence_after_reboot);
-    labs.write("schedule", "uo2cb-schedule 1\ndetection-time 2s\nreboot-delay 0.2s\n0s kill n3 for 0.2s");
-
-    let mut check = labs.command("lab check --replay schedule --timeout 10m -- ./stack.sh");
-    let mut check = KillOnDrop(check.stderr(fs::File::create(labs.path("errors")).unwrap()).spawn().unwrap());
-    until("a warning", || labs.read("errors").contains("fence loop: n3"));
-    kill_process(Pid::from_child(&check.0), Signal::TERM).unwrap();
-
-    assert_eq!(check.0.wait().unwrap().code(), Some(3));
-    assert_contains_all(&labs.read("errors"), &["interrupted by a signal; check/replay: fence loop: n3"]);
 }

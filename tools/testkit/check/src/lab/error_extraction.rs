@@ -1,4 +1,4 @@
-//! Extracts the last error message from a program's output.
+//! Extracts the last error message and the last lines from a program's output.
 
 use std::fs::File;
 use std::io::Read;
@@ -12,16 +12,39 @@ const ERROR_KEYWORDS: [&str; 10] =
 
 /// A longer message is cut.
 const MAX_CHARS: usize = 300;
+const LAST_LINES: usize = 3;
 
 /// Returns the last error message in this file, or its last line if it contains no error.
 pub(crate) fn last_error_in(path: &Path) -> String {
+    find_last_error(&read(path))
+}
+
+/// Returns the last distinct lines of this file, and before them its last error message if that is older.
+pub(crate) fn last_lines_in(path: &Path) -> String {
+    let text = read(path);
+    let mut lines = Vec::new();
+    for line in text.split(['\n', '\r']).rev().map(|line| shorten(line.trim(), MAX_CHARS)) {
+        if lines.len() == LAST_LINES {
+            break;
+        }
+        if !line.is_empty() && !lines.contains(&line) {
+            lines.push(line);
+        }
+    }
+
+    lines.extend(Some(find_last_error(&text)).filter(|error| !error.is_empty() && !lines.contains(error)));
+    lines.reverse();
+    lines.join(" | ")
+}
+
+fn read(path: &Path) -> String {
     let mut output = Vec::new();
     if let Ok(mut file) = File::open(path) {
         // While a `TailFile` drops its old lines, it holds this lock and is briefly empty.
         let _ = flock(&file, FlockOperation::LockShared);
         let _ = file.read_to_end(&mut output);
     }
-    find_last_error(&String::from_utf8_lossy(&output))
+    String::from_utf8_lossy(&output).into_owned()
 }
 
 /// Finds the last error message in `text`. Many programs print a backtrace or a hint after the error. Such

@@ -6,14 +6,13 @@
 //!
 //! A killed run leaves no checksums, and uo2cb 0.3.0 and earlier leave no manifest. In such directories,
 //! files are recognized by their name. Some files must also contain a known text, such as the start of a
-//! timeline's title. A file in the lab must not be newer than the lab's logs.
+//! timeline's title. All of the lab counts as the check's own.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::Read;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use uo2cb_lab::LabDir;
@@ -52,8 +51,6 @@ const SCENARIO_FILES: [&str; 15] = [
 ];
 /// A checksum covers at most this many bytes, so that a 1 GiB disk image is not read in full.
 const MAX_READ_BYTES: u64 = 1 << 20;
-/// A lab's last files are written at most this long after its logs.
-const SHUTDOWN_TIME: Duration = Duration::from_millis(500);
 const FOREIGN_FILE: &str =
     "not created by a check, or modified since; move it, or choose another directory with --output";
 
@@ -252,21 +249,15 @@ pub(crate) fn clear(dir: &Path) -> Result<(), CommandError> {
     Ok(())
 }
 
-/// Fails if the user has added or changed a file in the stopped lab of an earlier check's run. [`clear`] would delete
+/// Fails if the user has added or changed a file in the stopped lab of an earlier, finished run. [`clear`] would delete
 /// it together with the nodes' data.
 pub(crate) fn check_lab_unchanged(dir: &Path) -> Result<(), CommandError> {
-    let Some(manifest) = Manifest::read(dir).or_else(|| Manifest::infer_legacy(dir)) else { return Ok(()) };
-    let Some(lab) = lab_in(dir).filter(|lab| lab.connect_supervisor().is_none()) else { return Ok(()) };
+    let Some(known) = Manifest::read(dir).and_then(|manifest| manifest.lab_checksums) else { return Ok(()) };
+    if lab_in(dir).is_none_or(|lab| lab.connect_supervisor().is_some()) {
+        return Ok(());
+    }
 
-    let modified = |path: &Path| path.symlink_metadata().and_then(|file| file.modified()).ok();
-    let logs = uo2cb_lab::teardown::logs(&lab).unwrap_or_default();
-    let end_of_run = logs.iter().chain([&lab.path().join("lab.log")]).filter_map(|log| modified(log)).max();
-    let is_foreign = |(name, checksum): &(String, (u64, u32))| match &manifest.lab_checksums {
-        Some(known) => known.get(name) != Some(checksum),
-        None => modified(&dir.join(name)) > end_of_run.map(|end| end + SHUTDOWN_TIME),
-    };
-
-    match lab_checksums(dir).into_iter().find(is_foreign) {
+    match lab_checksums(dir).into_iter().find(|(name, checksum)| known.get(name) != Some(checksum)) {
         Some((name, _)) => Err(CommandError::at(&dir.join(name), FOREIGN_FILE)),
         None => Ok(()),
     }

@@ -64,7 +64,7 @@ pub(crate) fn clear_results(common: &CommonConfig, config: &StackConfig) -> Resu
     for entry in fs::read_dir(&common.output).map_err(failed)? {
         let entry = entry.map_err(failed)?;
         // The directory of a run is named `SEED`. Its repetitions and minimization reruns use directories
-        // named `SEED-N`.
+        // that append `-N`.
         let name = entry.file_name().to_string_lossy().into_owned();
         let (seed, suffix) = match name.split_once('-') {
             Some((seed, suffix)) => (seed, Some(suffix)),
@@ -79,9 +79,9 @@ pub(crate) fn clear_results(common: &CommonConfig, config: &StackConfig) -> Resu
             continue;
         }
 
-        let is_reused = match suffix.map(number) {
-            Some(None) => continue,
-            Some(Some(suffix)) => (2..=repetitions).contains(&suffix),
+        let is_reused = match suffix {
+            Some(suffix) if !suffix.split('-').all(|part| number(part).is_some()) => continue,
+            Some(suffix) => number(suffix).is_some_and(|suffix| (2..=repetitions).contains(&suffix)),
             None => true,
         };
         let dir = entry.path();
@@ -102,7 +102,6 @@ pub(crate) fn run(
 ) -> Result<(), CommandError> {
     let mut report = Report::new(config.nodes);
     report.ignored_rules.clone_from(&config.ignored_rules);
-    report.keeps_all_logs = common.keep;
 
     let check = StackContext::new(common, config, cancel);
     let saved = SavedReproducers::open(&common.output, &check.config);
@@ -118,8 +117,8 @@ struct Campaign<'a> {
     check: StackContext<'a>,
     reporter: &'a Reporter,
     saved: Option<SavedReproducers>,
-    /// For each seed, the saved reproducer that the minimizer may replace.
-    unminimized_files: Arc<Mutex<BTreeMap<u64, PathBuf>>>,
+    /// For each run's directory, the saved reproducer that the minimizer may replace.
+    unminimized_files: Arc<Mutex<BTreeMap<PathBuf, PathBuf>>>,
 }
 
 impl Campaign<'_> {
@@ -247,7 +246,7 @@ impl Campaign<'_> {
             for failure in unminimized {
                 // A waiting run must not delay the second minimizer.
                 let _turn = minimizing.read_recursive();
-                let result = self.minimize(&failure);
+                let result = self.with_detection_time(Some(failure.detection_time)).minimize(&failure);
                 results.push((failure, result));
             }
             results
@@ -374,19 +373,24 @@ impl Campaign<'_> {
             self.write_schedule(run, &reproducer.steps, &title)?;
             write_timelines(&self.check, run)
         })?;
-        self.save_for_next_check(run, &reproducer.steps, required_runs(&reproducer.record))
+        self.save_for_next_check(run, &reproducer.steps, required_runs(&reproducer.record), true)
     }
 
-    /// Replaces the schedule that this check has saved for the same seed.
+    /// Replaces the schedule that was saved for the same run.
     fn save_for_next_check(
         &self,
         run: &Run,
         steps: &[ScheduledFault],
         runs: u64,
+        is_minimized: bool,
     ) -> Result<(), CommandError> {
         let Some(saved) = &self.saved else { return Ok(()) };
-        let file = saved.add(&self.schedule_of(run, steps), runs)?;
-        let earlier = self.unminimized_files.lock().insert(run.seed, file.clone());
+        let file = saved.add(&self.schedule_of(run, steps), runs, is_minimized)?;
+        let earlier = self
+            .unminimized_files
+            .lock()
+            .insert(run.dir.clone(), file.clone())
+            .or(run.unminimized_file.clone());
         if let Some(earlier) = earlier.filter(|earlier| *earlier != file) {
             saved.remove(&earlier);
         }
@@ -412,28 +416,31 @@ impl Campaign<'_> {
         };
 
         let rule = violation.stack_rule();
-        let is_new = !report.violated_rules.contains(&rule) && run.reproducer_runs.is_none();
-        let will_minimize = self.check.config.minimizes() && is_new;
+        let steps = outcome.steps_before(violation);
+        let is_first = !report.violated_rules.contains(&rule);
+        let is_new = is_first && run.reproducer_runs.is_none();
+        // With `--fail-fast`, a reproducer that still fails ends the check at once.
+        let is_overdue = is_first && run.unminimized_file.is_some() && !self.check.config.fail_fast;
+        let will_minimize = self.check.config.minimizes() && !steps.is_empty() && (is_new || is_overdue);
         report.violated_rules.add(
             rule.clone(),
             run.seed,
             FailedRun::new(&self.check, run, outcome, violation),
         );
 
-        let steps = outcome.steps_before(violation);
         let mut saved = self.save_violation(run, &record, &steps, will_minimize);
         owned_files::seal(&run.dir);
         if is_new {
             // Nothing is known yet of how often these steps fail.
             let runs = RACE_REPEATS.min(self.check.config.seeds().1);
-            saved = saved.and_then(|()| self.save_for_next_check(run, &steps, runs));
+            saved = saved.and_then(|()| self.save_for_next_check(run, &steps, runs, false));
         }
         self.reporter.print(&text);
         saved.and(self.reporter.update_junit(&report.summary(), false))?;
 
         if will_minimize {
             self.check.minimized_rules.lock().push(rule);
-            let detection_time = report.detection_time.unwrap_or_default();
+            let detection_time = self.check.detection_time();
             let failure = Failure::new(run, outcome, violation, report.longest_idle_time, detection_time);
             // The receiver outlives all runs.
             let _ = failures.send(failure);

@@ -33,7 +33,9 @@ pub(super) struct Run {
     pub(super) idle_time: Duration,
     /// If the run replays a saved reproducer, the number of runs that this must pass.
     pub(super) reproducer_runs: Option<u64>,
-    /// Whether a failed run keeps its directory and gets a timeline. If this is false, a failed run leaves
+    /// The file of that reproducer, if it has never been minimized.
+    pub(super) unminimized_file: Option<PathBuf>,
+    /// Whether a run that fails or warns keeps its directory and gets a timeline. If this is false, a failed run leaves
     /// only its logs, and the caller must [`clear`](crate::owned_files::clear) them.
     pub(super) keep: bool,
 }
@@ -126,10 +128,14 @@ pub(super) struct RunOutcome {
     pub(super) exits: BTreeMap<u8, Exits>,
     /// After a violation, the last error in each stack's output. The lab's shutdown may add others to the files.
     pub(super) last_errors: BTreeMap<u8, String>,
+    /// Likewise, the last lines of each stack's output.
+    pub(super) last_lines: BTreeMap<u8, String>,
     /// An error that occurred after a violation. The violation still counts.
     pub(super) error: Option<CommandError>,
     /// The fences that targeted a healthy node, each with its time relative to the start of the run.
     pub(super) unprovoked_fences: Vec<(Duration, Fence)>,
+    /// The fence loop of which the check has warned, with its time relative to the start of the run.
+    pub(super) fence_loop: Option<(Duration, String)>,
     /// The measured failure detection time, from a node's death until all peers had removed their symlinks
     /// for that node.
     pub(super) detection_time: Option<Duration>,
@@ -163,6 +169,10 @@ pub(super) struct RunOutcome {
 }
 
 impl RunOutcome {
+    pub(super) fn has_warning(&self) -> bool {
+        self.fence_loop.is_some() || !self.unprovoked_fences.is_empty()
+    }
+
     /// Records that `step` has taken effect at the Unix time `time`.
     ///
     /// The times of steps come from several processes. They are rounded like those of the journal, and a step is never

@@ -19,6 +19,8 @@ use super::schedule::Schedule;
 const DIR: &str = "reproducers";
 /// Begins the last line of a file, which is a comment of the schedule.
 const RUNS_PREFIX: &str = "# runs: ";
+/// The comment before that line in a schedule that the minimizer has produced.
+const MINIMIZED: &str = "# minimized\n";
 /// The accepted probability that all runs of a reproducer pass although the bug remains.
 const MISS_RATE: f64 = 0.01;
 const MAX_RUNS: u64 = 60;
@@ -76,8 +78,18 @@ impl SavedReproducers {
         Ok((Schedule::parse(&text, supported)?, runs.unwrap_or(1).clamp(1, MAX_RUNS)))
     }
 
-    pub(super) fn add(&self, schedule: &Schedule, runs: u64) -> Result<PathBuf, CommandError> {
-        let text = format!("{schedule}{RUNS_PREFIX}{runs}\n");
+    pub(super) fn is_minimized(&self, file: &Path) -> bool {
+        self.own_text(file).is_some_and(|text| text.contains(MINIMIZED))
+    }
+
+    pub(super) fn add(
+        &self,
+        schedule: &Schedule,
+        runs: u64,
+        is_minimized: bool,
+    ) -> Result<PathBuf, CommandError> {
+        let mark = if is_minimized { MINIMIZED } else { "" };
+        let text = format!("{schedule}{mark}{RUNS_PREFIX}{runs}\n");
         let file = self.path_for(text.as_bytes());
         if file.symlink_metadata().is_err() {
             let written = fs::create_dir_all(&self.dir).and_then(|()| write_atomically(&file, &text, None));
@@ -148,7 +160,8 @@ mod tests {
         };
         let saved = open(|_| {}).unwrap();
         let schedule = Schedule::parse("uo2cb-schedule 1\n0s partition n1 for 1s", &FaultType::ALL).unwrap();
-        let file = saved.add(&schedule, 7).unwrap();
+        let file = saved.add(&schedule, 7, true).unwrap();
+        assert!(saved.is_minimized(&file));
 
         assert_eq!(open(|config| config.runs = Some(2)).unwrap().list(), [file.as_path()]);
         assert!(open(|config| config.command.push("-v".into())).unwrap().list().is_empty());

@@ -29,7 +29,8 @@ pub(super) fn history(steps: &[ScheduledFault]) -> RunOutcome {
 }
 
 pub(super) fn fence(by: u8, node: u8, at: u64) -> Fence {
-    Fence { by, node, time: (START + ms(at)).into() }
+    let time = (START + ms(at)).into();
+    Fence { by, node, time, booted: time }
 }
 
 pub(super) fn violation(rule: &StackRule, at: u64) -> Violation {

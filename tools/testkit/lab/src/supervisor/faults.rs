@@ -119,11 +119,11 @@ impl Supervisor {
         if let Ok(node) = find_node(&mut self.nodes, num) {
             node.kill();
             node.fenced_by = node.fenced_by.or(by);
+            if let Some(observer) = &self.observer {
+                observer.record_kill(by, num, node.booted);
+            }
         }
 
-        if let Some(observer) = &self.observer {
-            observer.record_kill(by, num);
-        }
         let target = make!(FaultTarget { node: Some(num) });
         self.journal.record_fault(make!(Fault { kind: FaultKind::Kill, by, target }), incarnation);
     }

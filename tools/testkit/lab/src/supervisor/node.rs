@@ -11,9 +11,10 @@ use std::path::Path;
 
 use rustix::process::{Pid, Signal};
 use uo2cb_process::daemonize::Report;
-use uo2cb_protocol::{LabNode, LabNodeState, make};
+use uo2cb_protocol::{LabNode, LabNodeState, Time, make};
 use uo2cb_sys::error::CommandError;
 use uo2cb_sys::escape::escape_path;
+use uo2cb_sys::fast_clock::unix_now;
 
 use crate::boot_config::BootConfig;
 use crate::rpc::NodeEntry;
@@ -65,6 +66,7 @@ pub(super) enum StateChange {
 pub(super) struct Node {
     pub(super) num: u8,
     starts: u32,
+    pub(super) booted: Time,
     pub(super) state: LabNodeState,
     /// The reason why the node is down. Empty while it is running.
     pub(super) reason: String,
@@ -114,6 +116,7 @@ impl Node {
         Self {
             num,
             starts: 0,
+            booted: Time::default(),
             state: LabNodeState::Stopped,
             reason: String::new(),
             fenced_by: None,
@@ -171,6 +174,7 @@ impl Node {
     ) -> Result<(), CommandError> {
         let backend = start((self.num, self.starts + 1))?;
         self.starts += 1;
+        self.booted = unix_now(None).into();
         self.boot = boot;
         self.state = LabNodeState::Starting;
         self.reason = String::new();

@@ -274,20 +274,20 @@ impl Observer {
     }
 
     /// Records that `node` is being killed. If the node `by` requested the kill, also records a fence.
-    pub(super) fn record_kill(&self, by: Option<u8>, node: u8) {
+    pub(super) fn record_kill(&self, by: Option<u8>, node: u8, booted: Time) {
         let time = self.current_time();
         let mut state = self.state.lock();
         state.dying.insert(node);
         if let Some(by) = by {
-            push_bounded(&mut state.snapshot.fences, Fence { by, node, time });
+            push_bounded(&mut state.snapshot.fences, Fence { by, node, time, booted });
             state.reboots.record_fence(node);
         }
     }
 
     /// Records that the fence device has accepted a request of the node `by` to kill `node`.
-    pub(super) fn record_fence_request(&self, by: u8, node: u8) {
+    pub(super) fn record_fence_request(&self, by: u8, node: u8, booted: Time) {
         let time = self.current_time();
-        push_bounded(&mut self.state.lock().snapshot.fence_requests, Fence { by, node, time });
+        push_bounded(&mut self.state.lock().snapshot.fence_requests, Fence { by, node, time, booted });
     }
 
     /// Such a fence kills nothing, but shows that a peer has noticed the crash.

@@ -1,5 +1,6 @@
 //! The first phase of a check, which replays the reproducers that earlier checks have saved.
 
+use std::path::PathBuf;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use crossbeam_channel::Sender;
@@ -50,7 +51,8 @@ impl Campaign<'_> {
                 Ok((schedule, runs)) => {
                     // The stack may have changed, so the seeds need a new measurement.
                     let campaign = self.with_detection_time(schedule.detection_time);
-                    campaign.replay(&schedule, runs, &last_dir, report, failures)?
+                    let unminimized_file = Some(file.clone()).filter(|file| !saved.is_minimized(file));
+                    campaign.replay(&schedule, runs, unminimized_file, &last_dir, report, failures)?
                 }
                 Err(why) => Replayed::Inapplicable(why),
             };
@@ -78,6 +80,7 @@ impl Campaign<'_> {
         &self,
         schedule: &Schedule,
         runs: u64,
+        unminimized_file: Option<PathBuf>,
         last_dir: &AtomicUsize,
         report: &mut Report,
         failures: &Sender<Failure>,
@@ -94,6 +97,7 @@ impl Campaign<'_> {
                 is_exact: true,
                 idle_time: generator::schedule_length(self.check.detection_time()),
                 reproducer_runs: Some(runs),
+                unminimized_file: unminimized_file.clone(),
                 keep: true,
                 ..Run::default()
             }
@@ -112,6 +116,11 @@ impl Campaign<'_> {
             |run, outcome| {
                 if outcome.violations.is_empty() || has_failed {
                     exercised.add(&outcome, schedule.nodes);
+                    if outcome.violations.is_empty() && outcome.has_warning() {
+                        report.add_warnings(&run, &outcome);
+                        owned_files::seal(&run.dir);
+                        return Ok(());
+                    }
                     return owned_files::clear(&run.dir);
                 }
                 has_failed = true;

@@ -64,6 +64,8 @@ pub(crate) struct Failure {
     /// Contains only the steps that took effect before the violation.
     pub(crate) run: Run,
     pub(crate) rule: StackRule,
+    /// The failure detection time from which the run's times were derived.
+    pub(crate) detection_time: Duration,
     /// Whether the stack has missed a deadline after the faults.
     is_hang: bool,
     /// How long the stack has been seen idle before it made progress.
@@ -108,6 +110,7 @@ impl Failure {
         Self {
             run: Run { steps, timings: Timings::new(), last_phase, is_exact: true, idle_time, ..run.clone() },
             rule,
+            detection_time,
             is_hang,
             longest_idle_time,
             clues,
@@ -586,7 +589,8 @@ impl<E: Executor> Reruns<'_, E> {
     ) -> Result<(), CommandError> {
         let Self { executor, check, template, rule, cancel } = self;
         let runs = sets.zip(0..).map(|(steps, number)| {
-            let dir = check.common.output.join(format!("{}-{number}", template.seed));
+            let mut dir = template.dir.clone();
+            dir.as_mut_os_string().push(format!("-{number}"));
             Run { steps, dir, ..template.clone() }
         });
 
@@ -621,8 +625,8 @@ fn counts_as_reproduction(found: &StackRule, rule: &StackRule) -> bool {
 }
 
 fn is_liveness_rule(rule: &StackRule) -> bool {
-    use StackRule::{Dead, Join, Leave, Left, NoConvergence, Survivors};
-    matches!(rule, Join | Leave | NoConvergence | Dead | Survivors | Left)
+    use StackRule::{Dead, FenceLoop, Join, Leave, Left, NoConvergence, Survivors};
+    matches!(rule, Join | Leave | NoConvergence | Dead | Survivors | Left | FenceLoop)
 }
 
 /// Returns the violation of a rerun in which the stack did not start. Such a rerun injected no faults, so it

@@ -15,6 +15,9 @@ const MAX_LISTED_FAULTS: usize = 6;
 /// The maximum number of mounts that are listed with a violation.
 const MAX_LISTED_MOUNTS: usize = 6;
 
+const MAX_QUOTED_STACKS: usize = 3;
+const LAST_OUTPUT: &str = "last output";
+
 /// Formats the first line of a violation, for example `live node evicted [live-eviction]: n1 removed n2 ...`.
 pub(crate) fn headline(rule: &str, details: &str) -> String {
     format!("{}: {details}", stack_violation(rule))
@@ -41,7 +44,8 @@ pub(crate) fn explanation(outcome: &RunOutcome, violation: &Violation, kind: Run
     let at = seconds_since(outcome.start_time, violation.time.unix());
     text += &format!("{INDENT}violation at {at}: {}\n", headline(&violation.rule, &violation.text));
     for cause in causes(violation, outcome) {
-        text += &format!("{INDENT}cause: {cause}\n");
+        let label = if cause.starts_with(LAST_OUTPUT) { "" } else { "cause: " };
+        text += &format!("{INDENT}{label}{cause}\n");
     }
 
     let is_later_loss = |other: &&Violation| *other != violation && other.stack_rule() == StackRule::Data;
@@ -117,21 +121,33 @@ fn kind_of(fault: &RecordedFault) -> &'static str {
 }
 
 /// Describes the fence loops that precede `violation`. Without one, describes how the stack exited on each node that
-/// the violation names, if that can explain it.
+/// the violation names, if that can explain it. Otherwise, a missed deadline gets the stacks' last output.
 pub(crate) fn causes(violation: &Violation, outcome: &RunOutcome) -> Vec<String> {
+    use StackRule::{Dead, FenceLoop, Join, Leave, Left, NoConvergence, StackExit, Start, Survivors};
+
+    let rule = violation.stack_rule();
     let loops = fence_loops(outcome, violation.time);
-    if !loops.is_empty() {
+    if !loops.is_empty() && rule != FenceLoop {
         return loops;
     }
 
-    if !matches!(violation.stack_rule(), StackRule::Start | StackRule::NoConvergence | StackRule::StackExit) {
+    let is_named = |node: &u8| violation.nodes.contains(&format!("n{node}"));
+    let exits = outcome.exits.iter().filter(|(node, _)| is_named(node));
+    let exits: Vec<_> = exits
+        .map(|(node, exits)| format!("the stack on n{node} {exits}; {}", last_output(outcome, [*node])))
+        .collect();
+    if !exits.is_empty() && matches!(rule, Start | NoConvergence | StackExit) {
+        return exits;
+    }
+    if !matches!(rule, Start | NoConvergence | Dead | Survivors | Left | Join | Leave | FenceLoop) {
         return Vec::new();
     }
 
-    let exits = outcome.exits.iter().filter(|(node, _)| violation.nodes.contains(&format!("n{node}")));
-    exits
-        .map(|(node, exits)| format!("the stack on n{node} {exits}; {}", last_output(outcome, [*node])))
-        .collect()
+    // The node that holds the others up need not be among the named ones.
+    let mut outputs: Vec<_> = outcome.last_lines.iter().filter(|(_, line)| !line.is_empty()).collect();
+    outputs.sort_by_key(|(node, _)| !is_named(node));
+    let quote = |(node, line)| format!("{LAST_OUTPUT} of the stack on n{node}: {line}");
+    outputs.into_iter().take(MAX_QUOTED_STACKS).map(quote).collect()
 }
 
 /// Quotes the last error of the first node in `nodes` whose stack has printed anything.
@@ -190,9 +206,11 @@ mod tests {
             "n3 was fenced after each of 3 boots, at 3.0 s by n3, 4.0 s by n1, 5.0 s by n3"
         );
 
-        let six_fences = cause(&[(3, 4_000); 6]);
+        assert_eq!(cause(&[(1, 4_000), (2, 4_000), (4, 4_000)]), "", "three peers have fenced one boot");
+
+        let six_fences = cause(&[4, 5, 6, 7, 8, 9].map(|second| (3, second * 1_000)));
         assert!(six_fences.ends_with(" s"), "a list of six fences is cut: {six_fences}");
-        let seven_fences = cause(&[(3, 4_000); 7]);
+        let seven_fences = cause(&[3, 4, 5, 6, 7, 8, 9].map(|second| (3, second * 1_000)));
         assert!(seven_fences.ends_with(" s, ..."), "a list of seven fences is not cut: {seven_fences}");
     }
 }

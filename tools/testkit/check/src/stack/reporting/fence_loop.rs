@@ -1,5 +1,4 @@
-//! Recognizes a node that is fenced again after each boot. Such a node misses whichever deadline comes first, and the
-//! violation alone does not say why.
+//! Recognizes a node that is fenced again after each boot.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -11,8 +10,8 @@ use uo2cb_timeline::seconds_since;
 use crate::stack::outcome::RunOutcome;
 use crate::stack::schedule::{PERMANENT, is_disturbance, may_affect};
 
-/// This many fences of one node count as a loop.
-const MIN_FENCES: usize = 3;
+/// This many fenced boots of one node count as a loop.
+const MIN_BOOTS: usize = 3;
 const MAX_LISTED_FENCES: usize = 6;
 
 /// Describes each node that was fenced repeatedly between its last fault and the time `until`.
@@ -20,18 +19,9 @@ pub(crate) fn fence_loops(outcome: &RunOutcome, until: Time) -> Vec<String> {
     let mut loops = Vec::new();
     for node in outcome.fences.iter().map(|fence| fence.node).collect::<BTreeSet<_>>() {
         let fault_free_since = outcome.start_time + last_fault_end(outcome, node);
-        let is_in_loop = |fence: &&Fence| {
-            fence.node == node && fence.time.unix() >= fault_free_since && fence.time <= until
-        };
-        let mut fences: Vec<_> = outcome.fences.iter().filter(is_in_loop).collect();
-
-        // The peers may also fence such a node now and then, but they are not the cause.
-        if fences.iter().filter(|fence| fence.by == node).count() >= MIN_FENCES {
-            fences.retain(|fence| fence.by == node);
-        }
-        if fences.len() >= MIN_FENCES {
-            loops.push(describe(node, &fences, outcome.start_time));
-        }
+        let is_in_loop = |fence: &&Fence| fence.time.unix() >= fault_free_since && fence.time <= until;
+        let text = describe_loop(node, outcome.fences.iter().filter(is_in_loop), outcome.start_time);
+        loops.extend(text.map(|text| format!("fence loop: {text}")));
     }
     loops
 }
@@ -48,7 +38,24 @@ fn last_fault_end(outcome: &RunOutcome, node: u8) -> Duration {
     end
 }
 
-fn describe(node: u8, fences: &[&Fence], start_time: Duration) -> String {
+/// Describes the loop of `node`, if enough of its boots are among `fences`.
+pub(crate) fn describe_loop<'a>(
+    node: u8,
+    fences: impl Iterator<Item = &'a Fence>,
+    start_time: Duration,
+) -> Option<String> {
+    let mut fences: Vec<_> = fences.filter(|fence| fence.node == node).collect();
+    // Several peers may fence one boot.
+    fences.dedup_by_key(|fence| fence.booted);
+
+    // The peers may also fence such a node now and then, but they are not the cause.
+    if fences.iter().filter(|fence| fence.by == node).count() >= MIN_BOOTS {
+        fences.retain(|fence| fence.by == node);
+    }
+    if fences.len() < MIN_BOOTS {
+        return None;
+    }
+
     let is_by_itself = fences.iter().all(|fence| fence.by == node);
     let mut times = Vec::new();
     for fence in fences.iter().take(MAX_LISTED_FENCES) {
@@ -60,5 +67,5 @@ fn describe(node: u8, fences: &[&Fence], start_time: Duration) -> String {
     }
 
     let verb = if is_by_itself { "fenced itself" } else { "was fenced" };
-    format!("fence loop: n{node} {verb} after each of {} boots, at {}", fences.len(), times.join(", "))
+    Some(format!("n{node} {verb} after each of {} boots, at {}", fences.len(), times.join(", ")))
 }

@@ -12,6 +12,7 @@ const LOST_MEMBERSHIP: &str = "Fence the node if it loses its membership while m
 const RECONCILE: &str = "Make operations idempotent, and reconcile periodically";
 const LEASE: &str = "Replace an expired lease";
 const SURVIVORS: &str = "Continue without a dead node";
+const BOOT: &str = "Give a rebooted node the time to join";
 const HEARTBEATS: &str = "Keep sending heartbeats while a call blocks";
 
 /// The headings of the guidelines whose neglect most often violates `rule`.
@@ -27,6 +28,7 @@ fn headings(rule: &StackRule) -> &'static [&'static str] {
         StackRule::NoConvergence | StackRule::Left | StackRule::Join | StackRule::Leave => &[RECONCILE],
         StackRule::Survivors => &[SURVIVORS],
         StackRule::NeedlessFence => &[HEARTBEATS],
+        StackRule::FenceLoop => &[BOOT],
         // The stack is not at fault for a kernel crash.
         _ => &[],
     }

@@ -61,6 +61,10 @@ pub(crate) struct Report {
     /// The first violation of each failed run.
     violations: Vec<CheckViolation>,
     hints: Vec<Hint>,
+    /// The directory of the first run that has fenced a healthy node, the fence, and the number of such fences.
+    healthy_fence: Option<(String, Hint, usize)>,
+    /// The lines that repeat the warnings about fence loops.
+    loop_warnings: String,
     /// The seeds of the runs with a [late fence](RunOutcome::has_late_fence).
     late_fences: BTreeSet<u64>,
     /// Whether the cluster formed in at least one run.
@@ -70,8 +74,6 @@ pub(crate) struct Report {
     /// The kinds of fault that the user has asked for, but no run could have.
     pub(crate) unavailable: Vec<String>,
     pub(crate) ignored_rules: Vec<StackRule>,
-    /// Whether the runs that pass keep their logs.
-    pub(crate) keeps_all_logs: bool,
     pub(crate) violated_rules: ViolatedRules,
 }
 
@@ -91,12 +93,13 @@ impl Report {
             runs: Vec::new(),
             violations: Vec::new(),
             hints: Vec::new(),
+            healthy_fence: None,
+            loop_warnings: String::new(),
             late_fences: BTreeSet::new(),
             started: false,
             lacks_network_faults: false,
             unavailable: Vec::new(),
             ignored_rules: Vec::new(),
-            keeps_all_logs: false,
             violated_rules: ViolatedRules::default(),
         }
     }
@@ -132,10 +135,20 @@ impl Report {
         };
         self.long_faults += outcome.real_faults().filter(is_longer).count();
         self.activity.add(outcome);
+        self.add_warnings(run, outcome);
+    }
 
+    pub(crate) fn add_warnings(&mut self, run: &Run, outcome: &RunOutcome) {
+        let dir = escape_path(&run.dir);
+        let hint = |at: &Duration, text| make!(Hint { at_ms: at.as_millis() as u64, seed: run.seed, text });
         for (at, Fence { by, node, .. }) in &outcome.unprovoked_fences {
-            let text = format!("n{by} fenced healthy node n{node}");
-            self.hints.push(make!(Hint { at_ms: at.as_millis() as u64, seed: run.seed, text }));
+            let hint = hint(at, format!("n{by} fenced healthy node n{node}"));
+            self.healthy_fence.get_or_insert_with(|| (dir.clone(), hint.clone(), 0)).2 += 1;
+            self.hints.push(hint);
+        }
+        if let Some((at, text)) = &outcome.fence_loop {
+            self.loop_warnings += &format!("warning: {dir}: {text}\n");
+            self.hints.push(hint(at, text.clone()));
         }
     }
 
@@ -220,19 +233,14 @@ impl Report {
     /// Formats a warning for suspicious behavior that violates no rule. It shows the first case and counts
     /// the others.
     fn warning(&self) -> Option<String> {
-        let first = self.hints.first()?;
+        let (dir, first, count) = self.healthy_fence.as_ref()?;
         let at = seconds_since(Duration::ZERO, Duration::from_millis(first.at_ms));
-        let more = match self.hints.len() - 1 {
+        let more = match count - 1 {
             0 => String::new(),
             more => format!("; {}", plural(more, "similar case")),
         };
-        let place = if self.keeps_all_logs {
-            format!("seed {}, at {at}", first.seed)
-        } else {
-            "use --keep to keep the logs of such runs".into()
-        };
         let meaning = "such a fence loses availability, not data, so it alone does not fail the check";
-        Some(format!("warning: {} ({place}{more})\n{INDENT}{meaning}\n", first.text))
+        Some(format!("warning: {} (in {dir}, at {at}{more})\n{INDENT}{meaning}\n", first.text))
     }
 
     /// What the host or the user has excluded from the check.
@@ -272,7 +280,8 @@ impl Report {
     }
 
     pub(crate) fn summary(&self) -> Summary {
-        let mut notes = self.warning().unwrap_or_default() + &self.region_summary();
+        let mut notes =
+            self.loop_warnings.clone() + &self.warning().unwrap_or_default() + &self.region_summary();
         let mut totals = self.totals();
         // A violation ends its run early, so the figures of a failed check say little about the stack.
         if self.violations.is_empty() {
@@ -466,21 +475,17 @@ mod tests {
     }
 
     #[test]
-    fn a_fence_of_a_healthy_node_causes_a_warning() {
+    fn the_summary_has_the_warnings_and_their_directory() {
         let outcome =
             RunOutcome { unprovoked_fences: vec![(ms(2_000), fence(1, 2, 2_000)); 3], ..history(&[]) };
-        for (keeps_all_logs, place) in
-            [(true, "seed 0, at 2.0 s"), (false, "use --keep to keep the logs of such runs")]
-        {
-            let mut report = Report { keeps_all_logs, ..Report::new(3) };
-            report.add(&Run::default(), &outcome);
-            let notes = report.summary().notes;
-            assert!(
-                notes
-                    .starts_with(&format!("warning: n1 fenced healthy node n2 ({place}; 2 similar cases)\n")),
-                "{notes}"
-            );
-        }
+        let outcome = RunOutcome { fence_loop: Some((ms(3_000), "fence loop: n2".into())), ..outcome };
+        let mut report = Report::new(3);
+        report.add(&Run { dir: "check/7".into(), ..Run::default() }, &outcome);
+
+        let notes = report.summary().notes;
+        let expected = "warning: check/7: fence loop: n2\n\
+                        warning: n1 fenced healthy node n2 (in check/7, at 2.0 s; 2 similar cases)\n";
+        assert!(notes.starts_with(expected), "{notes}");
     }
 
     #[test]

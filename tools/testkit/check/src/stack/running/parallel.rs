@@ -99,10 +99,18 @@ fn execute_with_control_run(
     // The minimizer's reruns, which are not kept, and repetitions of an earlier run get no control run.
     let is_original_run = run.keep && run.reproducer_runs.is_none() && !check.config.repeats();
     if outcome.has_suspicious_fence && outcome.violations.is_empty() && is_original_run {
-        let control = without_faults(&run);
+        let mut control = without_faults(&run);
+        if outcome.has_warning() {
+            seal(&run.dir);
+            control.dir.as_mut_os_string().push("-0");
+        }
         let control_outcome = execute_run(check, &control, cancel)?;
         if !control_outcome.violations.is_empty() {
             return Ok((control, control_outcome));
+        }
+        // Only the original run is reported.
+        if control_outcome.has_warning() && !check.common.keep {
+            clear(&control.dir)?;
         }
     }
     Ok((run, outcome))

@@ -22,7 +22,7 @@ struct State {
     summary: String,
     /// The current phase of each run, by the run's directory.
     phases: BTreeMap<PathBuf, Phase>,
-    /// The fence loop that each run is in, or was in when it was interrupted.
+    /// The fence loop of each run that is in progress or was interrupted.
     fence_loops: BTreeMap<PathBuf, String>,
     /// The number of runs that `--jobs` would allow to start, but that wait for spare CPU time.
     delayed_runs: usize,
@@ -100,15 +100,14 @@ impl Progress {
         self.0.lock().phases.remove(run);
     }
 
-    /// Warns immediately of a new loop.
-    pub(crate) fn set_fence_loop(&self, run: &Path, fence_loop: Option<String>) {
-        let loops = &mut self.0.lock().fence_loops;
-        let Some(fence_loop) = fence_loop else { return drop(loops.remove(run)) };
-        if !loops.contains_key(run) {
-            set_progress_line("");
-            warn(&format!("{}: {fence_loop}", escape_path(run)));
-        }
-        loops.insert(run.into(), fence_loop);
+    pub(crate) fn warn_of_fence_loop(&self, run: &Path, fence_loop: &str) {
+        set_progress_line("");
+        warn(&format!("{}: {fence_loop}", escape_path(run)));
+        self.0.lock().fence_loops.insert(run.into(), fence_loop.into());
+    }
+
+    pub(crate) fn forget_fence_loop(&self, run: &Path) {
+        self.0.lock().fence_loops.remove(run);
     }
 
     /// A suffix for the error that stops the check.

@@ -6,10 +6,8 @@ use std::time::{Duration, Instant};
 use uo2cb_lab::rpc::Goal;
 use uo2cb_sys::error::CommandError;
 use uo2cb_sys::escape::escape_path;
-use uo2cb_sys::fast_clock::unix_now;
 
 use super::Runner;
-use crate::stack::reporting::fence_loop::fence_loops;
 use crate::stack::running::progress::Deadline;
 
 /// A shortage of CPU time extends a deadline by up to this factor.
@@ -138,12 +136,6 @@ impl Runner<'_> {
         let cause = self.fence_loop().unwrap_or_else(|| "the host may be overloaded".into());
         let why = format!("waited {} s for {name}; {cause}", limit.as_secs());
         Err(CommandError::new(format!("{why}; see {}", escape_path(&self.run.dir))))
-    }
-
-    /// Describes a node that is fenced repeatedly while the run waits for the cluster.
-    pub(super) fn fence_loop(&self) -> Option<String> {
-        let is_waiting = !self.outcome.started || self.deadlines.is_awaiting_stack;
-        fence_loops(&self.outcome, unix_now(None).into()).into_iter().next().filter(|_| is_waiting)
     }
 
     /// Call this before `snapshot` shows the change.

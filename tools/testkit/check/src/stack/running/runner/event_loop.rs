@@ -74,6 +74,7 @@ impl Runner<'_> {
         self.record_slow_faults()?;
         self.check_rejoins()?;
         self.check_first_fence()?;
+        self.check_fence_loops()?;
         self.check_isolations()?;
         self.end_hopeless_wait()
     }
@@ -157,10 +158,6 @@ impl Runner<'_> {
         self.outcome.violations.sort_by_key(|violation| violation.time);
         self.outcome.fences.clone_from(&self.snapshot.fences);
         self.outcome.fence_requests.clone_from(&self.snapshot.fence_requests);
-        // The minimizer's reruns only repeat what has been reported.
-        if self.run.keep {
-            self.check.progress.set_fence_loop(&self.run.dir, self.fence_loop());
-        }
 
         self.apply_fault_changes(&previous)
     }

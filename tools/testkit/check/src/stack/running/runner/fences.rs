@@ -7,6 +7,7 @@ use uo2cb_lab::rpc::{FENCE_ACTION, Fence, ScheduledFault};
 use uo2cb_protocol::{Fault, FaultKind, StackRule};
 use uo2cb_sys::error::CommandError;
 use uo2cb_sys::fast_clock::unix_now;
+use uo2cb_sys::psi::cpu_stall_time;
 
 use super::Runner;
 use crate::stack::actions::is_interruption;
@@ -21,14 +22,19 @@ const STARVING_THREADS_PER_CPU: usize = 4;
 /// The host is also starved if the check, which wakes up several times a second, did not run for this long.
 const STARVING_PAUSE: Duration = Duration::from_millis(800);
 
+/// A boot may have been too slow if tasks waited for a CPU for this part of the time.
+const SLOWING_STALL_PERCENT: u32 = 30;
+
 struct Sample {
     at: Instant,
     /// The time since the previous sample.
     pause: Duration,
     runnable_threads: usize,
+    /// The host's CPU stall time so far.
+    stalled: Duration,
 }
 
-/// Watches the start of a run, until a fault or a node's exit gives the stack a reason to fence.
+/// Samples the host's load. Watches the start of a run, until a fault or a node's exit gives the stack a reason to fence.
 #[derive(Default)]
 pub(super) struct FenceWatch {
     is_over: bool,
@@ -54,6 +60,7 @@ impl FenceWatch {
             at: Instant::now(),
             pause,
             runnable_threads: runnable.unwrap_or(usize::from(u16::MAX)),
+            stalled: cpu_stall_time(),
         });
     }
 
@@ -71,6 +78,16 @@ impl FenceWatch {
             || self.was_starved_within(detection_time * 2 + age, now)
     }
 
+    /// A weaker condition than starvation, because a stack needs the CPU for all of its start.
+    pub(super) fn was_slowed_within(&self, period: Duration, now: Instant) -> bool {
+        let period = period + SAMPLE_INTERVAL * 2;
+        let first = self.samples.iter().find(|sample| now - sample.at <= period);
+        let has_stalled = first.zip(self.samples.last()).is_some_and(|(first, last)| {
+            last.stalled.saturating_sub(first.stalled) > (last.at - first.at) * SLOWING_STALL_PERCENT / 100
+        });
+        has_stalled || self.was_starved_within(period, now)
+    }
+
     fn was_starved_within(&self, period: Duration, now: Instant) -> bool {
         let recent: Vec<_> = self.samples.iter().filter(|sample| now - sample.at <= period).collect();
         let cpus = thread::available_parallelism().map_or(1, usize::from);
@@ -83,10 +100,10 @@ impl FenceWatch {
 impl Runner<'_> {
     /// Reports the first fence after the cluster has formed, if neither a fault nor the host can explain it.
     pub(super) fn check_first_fence(&mut self) -> Result<(), CommandError> {
+        self.fence_watch.sample();
         if self.fence_watch.is_over || self.outcome.killed_permanently {
             return Ok(());
         }
-        self.fence_watch.sample();
 
         let Some(fence) = self.snapshot.fences.first().cloned() else { return Ok(()) };
         self.fence_watch.end();
@@ -201,7 +218,7 @@ mod tests {
 
     #[test]
     fn only_a_fault_on_one_of_its_nodes_excuses_a_fence() {
-        let fence = Fence { by: 1, node: 2, time: Duration::ZERO.into() };
+        let fence = fence(1, 2, 0);
         let on = |kind, node| make!(Fault { kind, target: make!(FaultTarget { node: Some(node) }) });
         for (steps, expected) in [
             (vec![], Excuse::None),
@@ -222,6 +239,7 @@ mod tests {
                 at: Instant::now(),
                 pause: Duration::from_millis(pause_ms),
                 runnable_threads: per_cpu * cpus,
+                stalled: ms(0),
             };
             FenceWatch { is_over: false, samples: samples.iter().map(sample).collect() }
                 .was_starved_within(Duration::MAX, Instant::now())
@@ -237,9 +255,25 @@ mod tests {
     }
 
     #[test]
+    fn waits_for_a_cpu_slow_a_boot_down() {
+        let start = Instant::now();
+        for (stalled, is_slowed) in [(300, false), (301, true)] {
+            let sample = |at, stalled| Sample {
+                at: start + ms(at),
+                pause: ms(200),
+                runnable_threads: 0,
+                stalled: ms(stalled),
+            };
+            let watch = FenceWatch { is_over: true, samples: vec![sample(0, 0), sample(1_000, stalled)] };
+            assert_eq!(watch.was_slowed_within(ms(1_000), start + ms(1_000)), is_slowed, "{stalled} ms");
+        }
+    }
+
+    #[test]
     fn the_start_and_recent_starvation_explain_a_fence() {
         let start = Instant::now();
-        let sample = |at, pause| Sample { at: start + ms(at), pause: ms(pause), runnable_threads: 0 };
+        let sample =
+            |at, pause| Sample { at: start + ms(at), pause: ms(pause), runnable_threads: 0, stalled: ms(0) };
         let watch = FenceWatch { is_over: false, samples: vec![sample(0, 900), sample(6_000, 200)] };
 
         for (started, at, now, expected) in [

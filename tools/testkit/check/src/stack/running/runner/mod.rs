@@ -20,11 +20,13 @@
 //! | [`reactions`] | [`Reaction`] | Lets a restarted or resumed stack act. |
 //! | [`mounts`] | [`NodeMounts`], [`FinalRequests`] | Requests joins and leaves, and checks the answers. |
 //! | [`fences`] | [`FenceWatch`] | Finds needless fences, and those of an isolated node. |
+//! | [`fence_loops`] | [`LoopWatch`] | Finds a node that is fenced after each boot. |
 //! | [`freeze_watch`] | [`FreezeWatch`] | Notices a fence that the final kill has overtaken. |
 
 mod action_faults;
 mod deadlines;
 mod event_loop;
+mod fence_loops;
 mod fences;
 mod freeze_watch;
 mod goals;
@@ -54,6 +56,7 @@ use uo2cb_timeline::recorded_faults;
 use self::action_faults::ActionFaults;
 use self::deadlines::Deadlines;
 use self::event_loop::EventLoop;
+use self::fence_loops::LoopWatch;
 use self::fences::{FenceWatch, unprovoked_fences};
 use self::freeze_watch::FreezeWatch;
 use self::goals::GoalWait;
@@ -65,7 +68,7 @@ use self::timed_steps::TimedSteps;
 use super::simulated_mount::Consumer;
 use super::workload::Workload;
 use crate::lab::artifact_paths::{LAB_SUBDIR, check_writable, output_path, volume_path, write_merged_log};
-use crate::lab::error_extraction::last_error_in;
+use crate::lab::error_extraction::{last_error_in, last_lines_in};
 use crate::lab::journal_writer::record_run_start;
 use crate::lab::lab_command::{check_logs, run_lab_command, stop_with_timeline};
 use crate::lab::stack_output::OutputPipes;
@@ -142,7 +145,7 @@ pub(crate) fn execute_run(
 
     check.progress.end_run(dir);
     if outcome.error.is_none() || !check.cancel.is_cancelled() {
-        check.progress.set_fence_loop(dir, None);
+        check.progress.forget_fence_loop(dir);
     }
     let cleaned = clean_up(check, run, &mut outcome, stacks);
     match outcome.error.take().or(cleaned.err()) {
@@ -185,7 +188,7 @@ fn clean_up(
 ) -> Result<(), CommandError> {
     let lab = run.dir.join(LAB_SUBDIR);
     let failed = !outcome.violations.is_empty();
-    if run.keep && (check.common.keep || failed || outcome.error.is_some()) {
+    if run.keep && (check.common.keep || failed || outcome.has_warning() || outcome.error.is_some()) {
         stop_with_timeline(&run.dir, &format!("lab check, seed {}", run.seed), &[])?;
         drop(stacks);
         write_merged_log(&lab, &run.dir)?;
@@ -237,6 +240,7 @@ struct Runner<'a> {
     action_faults: ActionFaults,
     final_requests: FinalRequests,
     fence_watch: FenceWatch,
+    loop_watch: LoopWatch,
     freeze_watch: FreezeWatch,
 
     /// The history of the run, to which all parts add.
@@ -292,6 +296,7 @@ impl<'a> Runner<'a> {
             action_faults: ActionFaults::new()?,
             final_requests: FinalRequests::default(),
             fence_watch: FenceWatch::default(),
+            loop_watch: LoopWatch::default(),
             freeze_watch: FreezeWatch::default(),
             outcome: RunOutcome { start_time, ..RunOutcome::default() },
         })
@@ -374,6 +379,7 @@ impl<'a> Runner<'a> {
         self.freeze_watch.start_final_kill(&self.snapshot, self.nodes.keys().copied(), target);
         send_request(&self.lab_dir, LabRequest::Schedule { faults: vec![kill] })?;
         self.outcome.killed_permanently = true;
+        self.loop_watch.record_disturbance(killed_at);
         self.final_requests.exclude_dead_node(target);
 
         // A request that starts now must stop waiting for the dead node. After other crashes, the reboot would end it.
@@ -468,7 +474,9 @@ impl<'a> Runner<'a> {
         self.launcher.output.flush();
         for (num, node) in &self.nodes {
             if !self.outcome.violations.is_empty() {
-                self.outcome.last_errors.insert(*num, last_error_in(&output_path(&self.run.dir, *num)));
+                let output = output_path(&self.run.dir, *num);
+                self.outcome.last_errors.insert(*num, last_error_in(&output));
+                self.outcome.last_lines.insert(*num, last_lines_in(&output));
             }
 
             if let Some(status) = node.services.uncounted_exit(self.snapshot.running.get(num).copied()) {
