@@ -21,6 +21,7 @@ mod observation_gap;
 mod pause;
 mod resource_limits;
 mod run_join;
+mod service;
 mod several_nodes;
 mod stack_support;
 mod timeline;

@@ -8,6 +8,7 @@ mod coverage;
 mod detection_rate;
 mod edit_loop;
 mod examples;
+mod fence_loops;
 mod fencing;
 mod fixture;
 mod groups;
@@ -19,6 +20,7 @@ mod patch;
 mod quorum;
 mod renumbered;
 mod replay;
+mod services;
 mod timelines;
 mod violations;
 

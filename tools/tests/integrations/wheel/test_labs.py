@@ -8,6 +8,13 @@ import uo2cb
 ONE_NODE = "--nodes 1 --mode user"
 
 
+@pytest.mark.uo2cb_lab(f"{ONE_NODE} --net namespaces --service 'exec sleep infinity'")
+def test_a_lab_can_have_a_service(uo2cb_lab):
+    assert uo2cb_lab.run(1, "getent", "hosts", "service").stdout.startswith("10.9.0.254")
+    uo2cb_lab.partition(1, "service")
+    assert uo2cb_lab.status()["cut"] == [[1, 255], [255, 1]]
+
+
 @pytest.mark.parametrize("uo2cb_lab", ["--nodes 2 --mode user"], indirect=True)
 def test_run_and_tree_survive_a_restart(uo2cb_lab):
     lab = uo2cb_lab
