@@ -172,6 +172,11 @@ impl Run {
                 "--fast-clock cannot be used with --vm, because a real kernel keeps real time",
             ));
         }
+        if self.node_options.fast_clock == Some(None) && matches!(self.net, Some(Net::OfProcess(_))) {
+            return Err(CommandError::usage(
+                "nodes in one network must share their clock; use --fast-clock=FILE with the same FILE for each",
+            ));
+        }
         Ok(())
     }
 
@@ -402,9 +407,6 @@ impl Run {
         shared: &mut Vec<PathBuf>,
     ) -> Result<FastClock, CommandError> {
         match source {
-            ClockSource::Own { .. } if matches!(self.net(), Net::OfProcess(_)) => Err(CommandError::usage(
-                "nodes in one network must share their clock; use --fast-clock=FILE with the same FILE for each",
-            )),
             ClockSource::Own { id } => {
                 let clock = FastClock::new()
                     .map_err(|error| CommandError::new(format!("cannot create a clock: {error}")))?;
