@@ -114,7 +114,8 @@ impl ClusterFiles {
         if self.conf.value("quorum provider").is_some() {
             return Ok(self);
         }
-        let why = "Pacemaker cannot start without a quorum provider; add `provider: corosync_votequorum` to a section `quorum`";
+        let why = "Pacemaker cannot start without a quorum provider; add `provider: corosync_votequorum` to a \
+                   section `quorum`";
         Err(CommandError::at(&self.conf_path, why))
     }
 
@@ -326,7 +327,7 @@ mod tests {
     fn files(name: &str, bytes: &[u8]) -> Result<ClusterFiles, String> {
         let dir = tempfile::tempdir().unwrap();
         let [conf, cib] = ["corosync.conf", name].map(|name| dir.path().join(name));
-        fs::write(&conf, "totem {\n}\n").unwrap();
+        fs::write(&conf, "quorum {\n\tprovider: corosync_votequorum\n}\n").unwrap();
         fs::write(&cib, bytes).unwrap();
         // This root file system has no crmsh.
         ClusterFiles::read(&conf, &cib, &Tools { root: Some(dir.path().into()) })

@@ -121,6 +121,7 @@ impl ActiveFaults {
 
 #[cfg(test)]
 mod tests {
+    use std::ops::RangeInclusive;
     use std::time::Duration;
 
     use uo2cb_lan::GATEWAY;

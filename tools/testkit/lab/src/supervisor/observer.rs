@@ -526,7 +526,7 @@ mod tests {
             process
         });
 
-        observer.record_kill(None, 1);
+        observer.record_kill(None, 1, observer.current_time());
         observer.stack_exited(1, nodes[0].id());
         observer.stack_exited(2, nodes[1].id());
 

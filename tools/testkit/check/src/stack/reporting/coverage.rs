@@ -346,6 +346,7 @@ mod tests {
         let always_or_never_tested = [
             "Never wait for the volume between a fence and the unlink",
             "Keep sending heartbeats while a call blocks",
+            "Give a rebooted node the time to join",
             "Monitor your own agent",
             "Fence the node if its tree disappears",
             "Use absolute symlink targets",

@@ -98,7 +98,7 @@ impl Search {
         };
         let check = StackContext::new(&common, config, &self.signal);
 
-        let run = Run { steps: steps(schedule), keep: true, ..Run::default() };
+        let run = Run { steps: steps(schedule), dir: "check/0".into(), keep: true, ..Run::default() };
         let outcome =
             RunOutcome { hung_since: (rule == Leave).then_some(START + ms(4_000)), ..history(&run.steps) };
         let mut violation = violation(&rule, END);
@@ -408,7 +408,7 @@ fn a_rerun_has_only_the_steps_and_phases_that_the_failure_needed() {
     assert_eq!(rerun(&plain, LiveEviction).idle_time, ms(0));
     assert_eq!(rerun(&plain, NeedlessFence).idle_time, ms(9));
 
-    let looping = RunOutcome { fences: vec![fence(1, 1, 0); 3], ..history(&[]) };
+    let looping = RunOutcome { fences: [0, 1, 2].map(|at| fence(1, 1, at)).into(), ..history(&[]) };
     for (outcome, rule, phase) in [
         (&plain, Leave, LastPhase::Faults),
         (&plain, NoConvergence, LastPhase::Recovery),
