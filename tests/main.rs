@@ -2,6 +2,9 @@
 //! wait.
 #![allow(clippy::unwrap_used)]
 
+#[macro_use]
+extern crate uo2cb_test_needs;
+
 #[path = "conformance/daemon_comparison.rs"]
 mod conformance;
 #[path = "fuzz/replay.rs"]

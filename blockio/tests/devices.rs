@@ -8,14 +8,12 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::Arc;
 
-use crate::common::{file_disk, queues, run};
+use crate::common::{file_disk, run, thread_queue, uring_queue};
 use uo2cb_blockio::{BufferSizes, Device, DirectFile, Errno, Holder, Kind, OpenError};
 use uo2cb_test_support::loop_device::LoopDevice;
-use uo2cb_test_support::skip;
 
-pub(crate) fn loop_device(file: &Path, sector: u32, options: &[&str]) -> Option<LoopDevice> {
-    let device = LoopDevice::new(file, sector, options);
-    device.inspect_err(|why| skip(&format!("blockio: loop devices, which need root: {why}"))).ok()
+pub(crate) fn loop_device(file: &Path, sector: u32, options: &[&str]) -> LoopDevice {
+    LoopDevice::new(file, sector, options).expect("this test needs root and loop devices")
 }
 
 fn open_error(path: &Path) -> OpenError {
@@ -30,7 +28,7 @@ fn block_devices() {
         let (path, file) = file_disk(&dir, &format!("backing{sector}"), 1 << 20);
         file.write_all_at(&[6; 4096], 8192).unwrap();
         file.sync_all().unwrap();
-        let Some(block) = loop_device(&path, sector, &[]) else { return };
+        let block = loop_device(&path, sector, &[]);
         let device = Arc::new(DirectFile::open(block.path(), true).unwrap());
         let info = device.info();
         assert_eq!((info.kind, info.sector_bytes, info.bytes), (Kind::Block, sector, 1 << 20));
@@ -40,7 +38,7 @@ fn block_devices() {
         );
 
         let bytes = sector as usize;
-        for mut queue in queues() {
+        for mut queue in [uring_queue(), thread_queue()] {
             let disk = queue.add(device.clone(), BufferSizes { read: 16384, write: 4096 }).unwrap();
             let read = run(&mut *queue, |queue| queue.read(disk, 1, 4096, 8192));
             assert_eq!((read.result, read.bytes[4095], read.bytes[4096]), (Ok(8192), 0, 6), "{sector}");
@@ -67,14 +65,11 @@ fn block_devices() {
 fn partition_has_its_own_name_and_size() {
     let dir = tempfile::tempdir().unwrap();
     let (path, _) = file_disk(&dir, "parted", 1 << 20);
-    let Some(block) = loop_device(&path, 512, &["--partscan"]) else { return };
+    let block = loop_device(&path, 512, &["--partscan"]);
     // The partition starts at sector 8 and has 64 sectors.
     let added = Command::new("addpart").arg(block.path()).args(["1", "8", "64"]).status();
     let part = PathBuf::from(format!("{}p1", block.path().display()));
-    if !added.is_ok_and(|status| status.success()) || !part.exists() {
-        skip("blockio: partitions of loop devices");
-        return;
-    }
+    assert!(added.unwrap().success());
     let device = DirectFile::open(&part, true).unwrap();
     assert_eq!(device.info().name, part.file_name().unwrap().to_str().unwrap());
     assert_eq!(device.info().bytes, 64 * 512);
@@ -85,10 +80,10 @@ fn partition_has_its_own_name_and_size() {
 fn read_only_device_opens_but_fails_writes() {
     let dir = tempfile::tempdir().unwrap();
     let (path, _) = file_disk(&dir, "readonly", 1 << 20);
-    let Some(block) = loop_device(&path, 512, &["--read-only"]) else { return };
+    let block = loop_device(&path, 512, &["--read-only"]);
     // The kernel's own heartbeat also opens a read-only device and then fails each write.
     let device = Arc::new(DirectFile::open(block.path(), true).unwrap());
-    for mut queue in queues() {
+    for mut queue in [uring_queue(), thread_queue()] {
         let disk = queue.add(device.clone(), BufferSizes { read: 512, write: 512 }).unwrap();
         assert_eq!(run(&mut *queue, |queue| queue.read(disk, 1, 0, 512)).result, Ok(512));
         assert_eq!(run(&mut *queue, |queue| queue.write(disk, 2, 0, &[7; 512])).result, Err(Errno::PERM));

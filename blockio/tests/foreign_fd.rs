@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use crate::common::file_disk;
 use crate::devices::loop_device;
 use uo2cb_blockio::{DescriptorError, Device, DirectFile, Holder, Kind, OpenError};
-use uo2cb_test_support::{can_unshare_descriptors, skip};
+use uo2cb_test_support::Need;
 
 /// An otherwise unused UID.
 const UID: u32 = 54_321;
@@ -96,14 +96,11 @@ impl Drop for OtherUserProcess {
     }
 }
 
-fn public_dir() -> Option<tempfile::TempDir> {
-    if !rustix::process::geteuid().is_root() {
-        skip("blockio: descriptors of other users: it needs root");
-        return None;
-    }
+fn public_dir() -> tempfile::TempDir {
+    assert!(rustix::process::geteuid().is_root(), "this test needs root");
     let dir = tempfile::tempdir().unwrap();
     std::fs::set_permissions(dir.path(), Permissions::from_mode(0o755)).unwrap();
-    Some(dir)
+    dir
 }
 
 fn with_mode(dir: &tempfile::TempDir, name: &str, owner: u32, mode: u32) -> PathBuf {
@@ -116,7 +113,7 @@ fn with_mode(dir: &tempfile::TempDir, name: &str, owner: u32, mode: u32) -> Path
 #[test]
 #[ignore = "host tier: needs root, to switch to another user"]
 fn another_user_needs_a_read_write_descriptor() {
-    let Some(dir) = public_dir() else { return };
+    let dir = public_dir();
     let owned = with_mode(&dir, "owned", UID, 0o600);
     let readable = with_mode(&dir, "readable", 0, 0o644);
     let other = OtherUserProcess::start(&[
@@ -144,7 +141,7 @@ fn another_user_needs_a_read_write_descriptor() {
 #[test]
 #[ignore = "host tier: needs root, to switch to another user"]
 fn pid_reused_by_another_user_is_rejected() {
-    let Some(dir) = public_dir() else { return };
+    let dir = public_dir();
     let owned = with_mode(&dir, "owned", UID, 0o600);
     let other = OtherUserProcess::start(&[(&owned, libc::O_RDWR)]);
     let thread = other.0.unsigned_abs();
@@ -159,7 +156,7 @@ fn pid_reused_by_another_user_is_rejected() {
 #[test]
 #[ignore = "host tier: needs root, to switch to another user"]
 fn setuid_caller_counts_as_another_user() {
-    let Some(dir) = public_dir() else { return };
+    let dir = public_dir();
     let disk = with_mode(&dir, "disk", 0, 0o644);
     let own = OwnedFd::from(std::fs::File::open(&disk).unwrap());
     std::thread::scope(|scope| {
@@ -188,10 +185,9 @@ fn caller_name_need_not_be_utf8() {
 }
 
 #[test]
+#[needs(Unshare)]
 fn thread_with_unshared_fd_table() {
-    if !can_unshare_descriptors("blockio: a thread with its own descriptors") {
-        return;
-    }
+    Need::Unshare.require();
     let dir = tempfile::tempdir().unwrap();
     let (_, file) = file_disk(&dir, "disk", 1 << 16);
 
@@ -224,22 +220,21 @@ fn thread_with_unshared_fd_table() {
 #[test]
 #[ignore = "host tier: needs root and loop devices"]
 fn swapping_the_descriptor_does_not_bypass_checks() {
-    let Some(dir) = public_dir() else { return };
+    let dir = public_dir();
     let owned = with_mode(&dir, "owned", UID, 0o600);
     let secret = with_mode(&dir, "secret", 0, 0o600);
     let readable = with_mode(&dir, "readable", 0, 0o644);
     let backing = with_mode(&dir, "backing", 0, 0o600);
     let block = loop_device(&backing, 512, &[]);
 
-    let mut opens: Vec<(&Path, libc::c_int)> = vec![
+    let opens: [(&Path, libc::c_int); 6] = [
         (&owned, libc::O_RDWR),
         (&secret, libc::O_PATH),
         (&owned, libc::O_RDWR),
         (&readable, libc::O_RDONLY),
+        (&owned, libc::O_RDWR),
+        (block.path(), libc::O_PATH),
     ];
-    if let Some(block) = &block {
-        opens.extend([(&*owned, libc::O_RDWR), (block.path(), libc::O_PATH)]);
-    }
     let other = OtherUserProcess::start(&opens);
 
     let mut opened = 0;

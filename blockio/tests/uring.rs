@@ -48,8 +48,9 @@ impl Device for HungDisk {
     }
 }
 
-fn ring() -> Option<Uring> {
-    Uring::new().inspect_err(|why| uo2cb_test_support::skip(&format!("blockio: io_uring: {why}"))).ok()
+fn ring() -> Uring {
+    uo2cb_test_support::Need::IoUring.require();
+    Uring::new().unwrap()
 }
 
 /// Starts a read on each of `count` hung disks. Writing to a returned socket completes that disk's read.
@@ -74,8 +75,9 @@ fn wait(queue: &mut Uring, done: impl Fn() -> bool) {
 }
 
 #[test]
+#[needs(IoUring)]
 fn hung_reads_delay_no_other_disk() {
-    let Some(mut queue) = ring() else { return };
+    let mut queue = ring();
     let dir = tempfile::tempdir().unwrap();
     let (path, _) = file_disk(&dir, "good", 4096);
     let good = queue.add(Arc::new(DirectFile::open(&path, false).unwrap()), BUFFER_SIZES).unwrap();
@@ -97,8 +99,9 @@ fn hung_reads_delay_no_other_disk() {
 
 /// Waiting for hung disks must not spin on the CPU.
 #[test]
+#[needs(IoUring)]
 fn wait_for_hung_disks_blocks_until_woken() {
-    let Some(mut queue) = ring() else { return };
+    let mut queue = ring();
     let mut ends = hung_reads(&mut queue, 3);
     let woken = AtomicBool::new(false);
     let waker = queue.waker();
@@ -123,8 +126,9 @@ fn wait_for_hung_disks_blocks_until_woken() {
 }
 
 #[test]
+#[needs(IoUring)]
 fn removed_disk_is_kept_until_its_requests_complete() {
-    let Some(mut queue) = ring() else { return };
+    let mut queue = ring();
     let (device, mut end) = HungDisk::new();
     let disk = queue.add(device.clone(), BUFFER_SIZES).unwrap();
     queue.read(disk, 1, 0, 4096).unwrap();
@@ -152,8 +156,9 @@ fn removed_disk_is_kept_until_its_requests_complete() {
 }
 
 #[test]
+#[needs(IoUring)]
 fn ring_can_be_dropped_with_requests_in_flight() {
-    let Some(mut queue) = ring() else { return };
+    let mut queue = ring();
     let (device, mut end) = HungDisk::new();
     let disk = queue.add(device.clone(), BUFFER_SIZES).unwrap();
     queue.read(disk, 1, 0, 4096).unwrap();
@@ -166,8 +171,9 @@ fn ring_can_be_dropped_with_requests_in_flight() {
 }
 
 #[test]
+#[needs(IoUring)]
 fn kernel_errors_are_returned_in_completions() {
-    let Some(mut queue) = ring() else { return };
+    let mut queue = ring();
     let (device, end) = HungDisk::new();
     let disk = queue.add(device, BUFFER_SIZES).unwrap();
     // Use shutdown(2) instead of closing the socket. Another test may have copied the descriptor table, and
@@ -178,15 +184,17 @@ fn kernel_errors_are_returned_in_completions() {
 }
 
 #[test]
+#[needs(IoUring)]
 fn a_device_without_a_descriptor_is_refused() {
-    let Some(mut queue) = ring() else { return };
+    let mut queue = ring();
     let memory = Arc::new(uo2cb_blockio::MemDisk::new("m", 512, 4096));
     assert_eq!(queue.add(memory, BUFFER_SIZES).unwrap_err(), Errno::OPNOTSUPP);
 }
 
 #[test]
+#[needs(IoUring)]
 fn number_of_disks_is_limited() {
-    let Some(mut queue) = ring() else { return };
+    let mut queue = ring();
     let (device, mut end) = HungDisk::new();
     let last = (0..1000).map(|_| queue.add(device.clone(), BUFFER_SIZES).unwrap()).last().unwrap();
     assert_eq!(queue.add(device.clone(), BUFFER_SIZES).unwrap_err(), Errno::NFILE);

@@ -6,11 +6,12 @@
 use uo2cb_tests::conformance::{self, Recording, Session};
 use uo2cb_tests::guest::{DEFAULT_SERIES, Error, NEWEST};
 use uo2cb_tests::heartbeat_disks::LoopDevices;
-use uo2cb_tests::{parallel, skip};
+use uo2cb_tests::parallel;
 
 use crate::mapped_root::run_as_mapped_root;
 
 #[test]
+#[needs(Fuse, Namespaces)]
 fn rootless_lists_match_kernel_6_1() {
     run_as_mapped_root("conformance::rootless_lists_match_kernel_6_1", || {
         compare(DEFAULT_SERIES, conformance::rootless_sessions(), false);
@@ -18,6 +19,7 @@ fn rootless_lists_match_kernel_6_1() {
 }
 
 #[test]
+#[needs(Fuse, Namespaces)]
 fn rootless_lists_match_the_newest_kernel() {
     run_as_mapped_root("conformance::rootless_lists_match_the_newest_kernel", || {
         compare(NEWEST, conformance::rootless_sessions(), false);
@@ -39,6 +41,7 @@ fn full_lists_match_the_newest_kernel() {
 }
 
 #[test]
+#[needs(Fuse, Namespaces)]
 fn the_user_heartbeat_matches_suse() {
     run_as_mapped_root("conformance::the_user_heartbeat_matches_suse", || {
         let matches = conformance::compare_with_suse().unwrap_or_else(|error| panic!("{error}"));
@@ -47,6 +50,7 @@ fn the_user_heartbeat_matches_suse() {
 }
 
 #[test]
+#[needs(Fuse, Namespaces)]
 fn the_fallback_matches_fuse() {
     run_as_mapped_root("conformance::the_fallback_matches_fuse", || compare_fallback(false));
 }
@@ -67,13 +71,9 @@ fn compare_fallback(with_disks: bool) {
 }
 
 fn compare_as_root(series: &str, is_complete: bool) {
-    match uo2cb_node::mountpoint::may_mount(true)
-        .map_err(Error::from)
-        .and_then(|()| LoopDevices::new(1).map(drop))
-    {
-        Ok(()) => compare(series, conformance::full_sessions(series), is_complete),
-        Err(why) => skip(&format!("root, FUSE and loop devices: {why}")),
-    }
+    uo2cb_node::mountpoint::may_mount(true).expect("this test needs root and FUSE");
+    LoopDevices::new(1).expect("this test needs loop devices");
+    compare(series, conformance::full_sessions(series), is_complete);
 }
 
 fn compare(series: &str, sessions: Result<Vec<Session>, Error>, is_complete: bool) {

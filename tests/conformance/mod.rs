@@ -10,8 +10,8 @@ use uo2cb_tests::conformance::{self, RENEW_COMMAND, Recording, Session};
 use uo2cb_tests::guest::{self, DEFAULT_SERIES, Error, NEWEST};
 use uo2cb_tests::op_list::OpList;
 use uo2cb_tests::oracle::{self, Tree};
+use uo2cb_tests::parallel;
 use uo2cb_tests::starvation_monitor::{Monitor, repeat_if_starved};
-use uo2cb_tests::{parallel, skip};
 
 #[test]
 #[ignore = "vm tier: needs QEMU"]
@@ -51,7 +51,7 @@ fn mounts_match_another_kernel() {
 
 fn with_kernel(series: &str, test: impl FnOnce() -> Result<bool, Error>) {
     if let Err(why) = guest::can_boot().and_then(|()| guest::release(series)) {
-        return skip(&format!("kernel {series}: {why}"));
+        panic!("kernel {series}: {why}");
     }
     let passed = test().unwrap_or_else(|error| panic!("{error}"));
     assert!(passed, "see the lines above that begin with `failed: `");

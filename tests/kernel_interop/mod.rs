@@ -28,10 +28,7 @@ fn scenarios() {
         let run = |name: &'static str| {
             let mounts = name.contains("mounted");
             if mounts {
-                if let Err(why) = ocfs2_volume::can_make() {
-                    uo2cb_tests::skip(&format!("kernel_interop: {name}: {why}"));
-                    return Ok(());
-                }
+                ocfs2_volume::can_make()?;
             }
 
             let nodes = if name.contains("two") { 0..3 } else { 0..2 };

@@ -71,6 +71,7 @@ fn user_heartbeat() {
 }
 
 #[test]
+#[uo2cb_test_needs::needs(Fuse)]
 #[ignore = "vm tier: needs QEMU"]
 fn disk_heartbeat() {
     run_scenario("disk", "play disk");

@@ -36,6 +36,4 @@ pub mod scenario;
 pub mod slot_monitor;
 pub mod switch;
 
-pub use uo2cb_test_support::{
-    configfs_setup, loop_device, poll, port, rng, shrink, skip, starvation_monitor,
-};
+pub use uo2cb_test_support::{configfs_setup, loop_device, poll, port, rng, shrink, starvation_monitor};

@@ -61,14 +61,14 @@ pub fn both<A, B: Send>(
 }
 
 /// Runs a group of scenarios by calling `run` with the path of the `uo2cb` binary. Panics unless `run`
-/// returns true, which means that all scenarios passed. Skips the group if `precondition` is an error.
+/// returns true, which means that all scenarios passed. Also panics if `precondition` is an error.
 pub fn run_group(
     name: &str,
     precondition: Result<(), Error>,
     run: impl FnOnce(&Path) -> Result<bool, Error>,
 ) {
     if let Err(why) = precondition {
-        return crate::skip(&format!("{name}: {why}"));
+        panic!("{name} cannot run: {why}");
     }
     let passed = crate::host_programs::uo2cb().and_then(|uo2cb| run(&uo2cb));
     let passed = passed.unwrap_or_else(|error| panic!("{name}: {error}"));

@@ -2,6 +2,9 @@
 //! once.
 #![allow(clippy::disallowed_methods, clippy::unwrap_used)]
 
+#[macro_use]
+extern crate uo2cb_test_needs;
+
 mod checks;
 mod common;
 mod integrations;

@@ -3,18 +3,20 @@ use std::fs;
 use super::*;
 use crate::direct_file::DirectFile;
 
-fn ring() -> Option<Uring> {
-    Uring::new().inspect_err(|why| uo2cb_test_support::skip(&format!("blockio: io_uring: {why}"))).ok()
+fn ring() -> Uring {
+    uo2cb_test_support::Need::IoUring.require();
+    Uring::new().unwrap()
 }
 
 #[test]
+#[uo2cb_test_needs::needs(IoUring)]
 fn works_with_and_without_registered_tables() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("disk");
     fs::write(&path, [3; 4096]).unwrap();
 
     for (files, buffers) in [(false, false), (false, true), (true, false), (true, true)] {
-        let Some(mut queue) = ring() else { return };
+        let mut queue = ring();
         queue.fixed_files &= files;
         queue.fixed_buffers &= buffers;
         let device = Arc::new(DirectFile::open(&path, false).unwrap());
@@ -63,10 +65,11 @@ fn enter_fails_with(errno: i32) {
 }
 
 #[test]
+#[uo2cb_test_needs::needs(IoUring)]
 fn failing_io_uring_enter_is_retried_with_backoff() {
     const TEST_DURATION: Duration = Duration::from_millis(500);
     for errno in [libc::EAGAIN, libc::EBUSY] {
-        let Some(mut queue) = ring() else { return };
+        let mut queue = ring();
         // Use a separate thread, because a seccomp filter cannot be removed.
         let measure = move || {
             let dir = tempfile::tempdir().unwrap();
@@ -106,8 +109,9 @@ fn failing_io_uring_enter_is_retried_with_backoff() {
 
 /// The kernel counts a wait in io_uring_enter(2) as iowait.
 #[test]
+#[uo2cb_test_needs::needs(IoUring)]
 fn an_idle_queue_does_not_wait_in_io_uring_enter() {
-    let Some(mut queue) = ring() else { return };
+    let mut queue = ring();
     let file = tempfile::NamedTempFile::new().unwrap();
     fs::write(&file, [1; 512]).unwrap();
     let device = Arc::new(DirectFile::open(file.path(), false).unwrap());

@@ -8,19 +8,38 @@ use std::time::{Duration, Instant};
 use parking_lot::{Condvar, Mutex};
 use tempfile::TempDir;
 use uo2cb_blockio::{Completion, Device, DiskKey, Errno, Info, Op, Queue, Refused, Threads, select_queue};
-use uo2cb_test_support::skip;
+use uo2cb_test_support::Need;
 
-/// Returns each available queue type that supports any device.
-pub(crate) fn queues() -> Vec<Box<dyn Queue>> {
+/// The queue that a host with io_uring uses.
+pub(crate) fn uring_queue() -> Box<dyn Queue> {
+    Need::IoUring.require();
     let best = select_queue().unwrap();
-    match best.without_uring {
-        Some(why) => {
-            skip(&format!("blockio: io_uring: {why}"));
-            vec![best.queue]
-        }
-        None => vec![best.queue, Box::new(Threads::new().unwrap())],
-    }
+    assert!(best.without_uring.is_none());
+    best.queue
 }
+
+pub(crate) fn thread_queue() -> Box<dyn Queue> {
+    Box::new(Threads::new().unwrap())
+}
+
+/// Defines a test for each queue that supports any device, which calls `fn NAME(queue: Box<dyn Queue>)`.
+macro_rules! for_each_queue {
+    ($name:ident) => {
+        mod $name {
+            #[test]
+            #[uo2cb_test_needs::needs(IoUring)]
+            fn with_io_uring() {
+                super::$name($crate::common::uring_queue());
+            }
+
+            #[test]
+            fn with_threads() {
+                super::$name($crate::common::thread_queue());
+            }
+        }
+    };
+}
+pub(crate) use for_each_queue;
 
 pub(crate) fn file_disk(dir: &TempDir, name: &str, bytes: usize) -> (PathBuf, File) {
     let path = dir.path().join(name);

@@ -3,7 +3,7 @@ use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::time::{Duration, Instant};
 
 use super::*;
-use uo2cb_test_support::{poll, skip};
+use uo2cb_test_support::poll;
 
 /// Data that has not arrived within this time is considered dropped. Delivery takes much less.
 const DROP_TIMEOUT: Duration = Duration::from_millis(400);
@@ -15,18 +15,15 @@ struct Net {
     _dir: tempfile::TempDir,
 }
 
-/// Connects nodes 1 and 2 to one switch. Skips the test and returns `None` if the host does not allow that.
-fn net(test: &str) -> Option<Net> {
-    if let Err(why) = netns::can_run() {
-        skip(&format!("switch, {test}: {why}"));
-        return None;
-    }
+/// Connects nodes 1 and 2 to one switch.
+fn net() -> Net {
+    netns::can_run().unwrap();
     let dir = tempfile::tempdir().unwrap();
     let switch = Switch::start(dir.path(), None).unwrap();
     let [one, two] = [NetNamespace::new().unwrap(), NetNamespace::new().unwrap()];
     switch.join(1, &one).unwrap();
     switch.join(2, &two).unwrap();
-    Some(Net { switch, one, two, _dir: dir })
+    Net { switch, one, two, _dir: dir }
 }
 
 fn to_one() -> SocketAddr {
@@ -78,7 +75,7 @@ fn expect_data(end: &mut TcpStream, data: &[u8]) {
 #[test]
 #[ignore = "host tier: needs root, for network namespaces and tun devices"]
 fn a_one_way_partition_blocks_only_that_direction_until_healed() {
-    let Some(net) = net("cut in one direction") else { return };
+    let net = net();
     let (mut one, mut two) = net.pair();
     two.write_all(b"before").unwrap();
     expect_data(&mut one, b"before");
@@ -100,7 +97,7 @@ fn a_one_way_partition_blocks_only_that_direction_until_healed() {
 #[test]
 #[ignore = "host tier: needs root, for network namespaces and tun devices"]
 fn a_partition_also_blocks_arp() {
-    let Some(net) = net("cut from the start") else { return };
+    let net = net();
     net.switch.partition(&[&[1], &[2]]);
     let _listener = net.listen();
     // The error is usually a timeout. On a busy host, ARP resolution may fail first, which gives
@@ -114,7 +111,7 @@ fn a_partition_also_blocks_arp() {
 #[test]
 #[ignore = "host tier: needs root, for network namespaces and tun devices"]
 fn each_filter_rejects_connections_with_its_error() {
-    let Some(net) = net("filters") else { return };
+    let net = net();
     let listener = net.listen();
     // Let node 2 resolve the MAC address of node 1 first, so that the results depend only on the filter.
     drop(net.connect(poll::TIMEOUT).unwrap());
@@ -142,7 +139,7 @@ fn each_filter_rejects_connections_with_its_error() {
 #[test]
 #[ignore = "host tier: needs root, for network namespaces and tun devices"]
 fn a_reset_filter_resets_an_open_connection() {
-    let Some(net) = net("a filter on an open connection") else { return };
+    let net = net();
     let (mut one, mut two) = net.pair();
     net.switch.filter(1, Some(Filter::Reset));
     two.write_all(b"x").unwrap();

@@ -7,13 +7,13 @@ pub mod create_executable;
 pub mod heartbeat_peer;
 pub mod loop_device;
 pub mod mapped_root;
+mod need;
 pub mod periodic_job;
 pub mod poll;
 pub mod port;
 pub mod restriction;
 pub mod rng;
 pub mod shrink;
-mod skip;
 pub mod starvation_monitor;
 
-pub use skip::{can_unshare_descriptors, skip};
+pub use need::Need;

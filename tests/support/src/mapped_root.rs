@@ -6,7 +6,7 @@ use std::process::Command;
 
 use rustix::process::geteuid;
 
-use crate::skip;
+use crate::Need;
 
 /// Set in the process that runs inside the namespaces.
 const INSIDE: &str = "UO2CB_TEST_IN_NAMESPACES";
@@ -19,13 +19,7 @@ pub fn run(test: &str, uo2cb: &Path, body: impl FnOnce()) {
     if std::env::var_os(INSIDE).is_some() {
         return body();
     }
-    match unshare().arg("true").output() {
-        Ok(output) if output.status.success() => {}
-        Ok(output) => {
-            return skip(&format!("user namespaces: {}", String::from_utf8_lossy(&output.stderr).trim()));
-        }
-        Err(error) => return skip(&format!("user namespaces: cannot run unshare: {error}")),
-    }
+    Need::Namespaces.require();
 
     let mut command = unshare();
     command.arg(std::env::current_exe().expect("the test executable exists")).args([
@@ -33,15 +27,12 @@ pub fn run(test: &str, uo2cb: &Path, body: impl FnOnce()) {
         test,
         "--nocapture",
     ]);
-    let output = command.env(INSIDE, "1").env("UO2CB", uo2cb).output().expect("unshare has run before");
+    let output = command.env(INSIDE, "1").env("UO2CB", uo2cb).output().expect("unshare can be started");
 
     let [stdout, stderr] = [&output.stdout, &output.stderr].map(|bytes| String::from_utf8_lossy(bytes));
     print!("{stdout}{stderr}");
     assert!(output.status.success(), "{test} failed in its namespaces: {}", output.status);
     assert!(stdout.contains(" 1 passed"), "{test} did not run in its namespaces");
-
-    // The test harness captures the output printed above, so report the child's skipped tests again.
-    stderr.lines().filter_map(|line| line.strip_prefix("SKIPPED ")).for_each(skip);
 }
 
 fn unshare() -> Command {

@@ -7,7 +7,7 @@ use std::os::unix::fs::{MetadataExt, symlink};
 use serde::Deserialize;
 use uo2cb::protocol::{Lab, LabNode, Status};
 
-use super::{TestEnv, User, has_file, is_root, ok, processes, skip, succeeds, text, until};
+use super::{Need, TestEnv, User, ok, processes, require_file, require_root, succeeds, text, until};
 
 /// An option of `lab up`. With the lab's own timeouts, a host that stalls for 12 s would fence a healthy node.
 pub const O2CB_TIMEOUTS: &str = "--set dead_threshold=31,idle_timeout_ms=30000,keepalive_delay_ms=2000";
@@ -27,25 +27,26 @@ pub struct Labs {
 }
 
 impl Labs {
-    /// Returns `None` and reports a skip if `user` cannot mount or cannot create namespaces.
-    pub fn of(user: User) -> Option<Self> {
-        let env = TestEnv::for_user(user)?;
-        if user.is_root() || can_unshare(user) { Some(Self { env }) } else { None }
+    /// Labs of a user who can mount. An ordinary user also needs namespaces.
+    pub fn of(user: User) -> Self {
+        if user.is_root() { Self { env: TestEnv::mountable() } } else { Self::with_namespaces(user) }
     }
 
-    /// Like [`Self::of`], but also skips if root cannot create namespaces.
-    pub fn with_namespaces(user: User) -> Option<Self> {
-        let labs = Self::of(user)?;
-        if can_unshare(user) { Some(labs) } else { None }
+    pub fn with_namespaces(user: User) -> Self {
+        let env = TestEnv::for_user(user);
+        require_namespaces(user);
+        Self { env }
     }
 
-    pub fn for_root(what: &str) -> Option<Self> {
-        if is_root(what) { Self::of(User::Current) } else { None }
+    pub fn for_root() -> Self {
+        require_root();
+        Self::of(User::Current)
     }
 
-    /// Labs of the current user, if `file` exists.
-    pub fn requiring(file: &str, what: &str) -> Option<Self> {
-        if has_file(file, what) { Self::of(User::Current) } else { None }
+    /// Labs of the current user, on a host that has `file`.
+    pub fn requiring(file: &str) -> Self {
+        require_file(file);
+        Self::of(User::Current)
     }
 
     /// Starts a lab with disk heartbeat on the fast clock, with o2cb's default timeouts.
@@ -133,12 +134,12 @@ impl Drop for Labs {
     }
 }
 
-/// Whether `user` can create user and network namespaces. Reports a skip if not.
-pub fn can_unshare(user: User) -> bool {
-    let args = [user.prefix(), &["unshare", "--user", "--map-root-user", "--net", "true"]].concat();
-    let supported = succeeds(&args);
-    if !supported {
-        skip("labs and the sandbox: this user cannot create user and network namespaces");
+/// `user` must be able to create user and network namespaces.
+#[track_caller]
+pub fn require_namespaces(user: User) {
+    Need::Namespaces.require();
+    if user == User::Nobody {
+        let unshare = [user.prefix(), &["unshare", "--user", "--map-root-user", "--net", "true"]].concat();
+        assert!(succeeds(&unshare), "this test needs user namespaces for the user nobody");
     }
-    supported
 }

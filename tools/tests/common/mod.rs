@@ -1,8 +1,8 @@
 //! Helpers for running the command in tests. [`TestEnv`] gives each test its own directory, mount point and
 //! control sockets.
 //!
-//! Helpers that check a precondition report the test as skipped if it is not met, and return `false` or
-//! `None`. Their argument `what` describes the test in that report.
+//! Helpers that check a precondition fail the test if it is not met. A test of the default tier must therefore name its
+//! preconditions in `#[needs]`.
 #![allow(unreachable_pub)]
 
 mod daemon;
@@ -33,51 +33,34 @@ use uo2cb_node::control::{Client, Failure};
 use uo2cb_sys::escape::shell_quote;
 pub use uo2cb_test_support::poll::until;
 use uo2cb_test_support::port::reserve;
-pub use uo2cb_test_support::{configfs_setup, skip};
+pub use uo2cb_test_support::{Need, configfs_setup};
 pub use user::User;
 pub(crate) use user::for_each_user;
 
 pub const AS_NOBODY: [&str; 4] = ["/usr/bin/setpriv", "--reuid=65534", "--regid=65534", "--clear-groups"];
 
-pub fn can_mount() -> bool {
-    let result = uo2cb_node::mountpoint::may_mount(false);
-    if let Err(why) = &result {
-        skip(&format!("tests of the command with mounts: {why}"));
-    }
-    result.is_ok()
+#[track_caller]
+pub fn require_fuse() {
+    Need::Fuse.require();
 }
 
-/// Whether the test can switch to the user `nobody` and mount as that user.
-pub fn nobody_can_mount(what: &str) -> bool {
+/// The test must be able to switch to the user `nobody`, and to mount as that user.
+#[track_caller]
+pub fn require_fuse_for_nobody() {
+    require_root();
     let mode = fs::metadata("/dev/fuse").map_or(0, |fuse| fuse.permissions().mode());
-    let missing = if !rustix::process::geteuid().is_root() {
-        "becoming that user needs root"
-    } else if mode & 0o006 != 0o006 {
-        "/dev/fuse is not open to everybody"
-    } else if Command::new("fusermount3").arg("-V").output().is_err() {
-        "there is no fusermount3"
-    } else {
-        return true;
-    };
-
-    skip(&format!("{what} as an ordinary user: {missing}"));
-    false
+    assert_eq!(mode & 0o006, 0o006, "this test needs a /dev/fuse that is open to everybody");
+    assert!(succeeds(&["fusermount3", "-V"]), "this test needs fusermount3");
 }
 
-pub fn is_root(what: &str) -> bool {
-    let root = rustix::process::geteuid().is_root();
-    if !root {
-        skip(&format!("{what}: it needs root"));
-    }
-    root
+#[track_caller]
+pub fn require_root() {
+    assert!(rustix::process::geteuid().is_root(), "this test needs root");
 }
 
-pub fn has_file(file: &str, what: &str) -> bool {
-    let exists = Path::new(file).exists();
-    if !exists {
-        skip(&format!("{what}: there is no {file}"));
-    }
-    exists
+#[track_caller]
+pub fn require_file(file: &str) {
+    assert!(Path::new(file).exists(), "this test needs {file}");
 }
 
 pub const PYTHON: &str = "/usr/bin/python3";
@@ -86,24 +69,15 @@ pub fn program() -> PathBuf {
     std::env::var_os("UO2CB").unwrap_or_else(|| env!("CARGO_BIN_EXE_uo2cb").into()).into()
 }
 
-/// The guest kernel that the `kernels` tests have downloaded, or `None` if VMs cannot run.
-pub fn kernel() -> Option<PathBuf> {
+/// The guest kernel that the `kernels` tests have downloaded.
+pub fn kernel() -> PathBuf {
     let target = Path::new(env!("CARGO_BIN_EXE_uo2cb"));
     let target = target.ancestors().find(|dir| dir.join(".rustc_info.json").is_file());
     let kernel = target.map(|target| target.join("guest-kernel")).filter(|kernel| kernel.is_dir());
 
-    let missing = if !rustix::process::geteuid().is_root() {
-        "becoming an ordinary user needs root"
-    } else if Command::new("qemu-system-x86_64").arg("-version").output().is_err() {
-        "no qemu-system-x86_64"
-    } else if kernel.is_none() {
-        "no kernel yet: run `tests/run vm`, or `cargo test --test kernels -- --ignored fetch_kernels` first"
-    } else {
-        return kernel;
-    };
-
-    skip(&format!("virtual machines: {missing}"));
-    None
+    require_root();
+    assert!(succeeds(&["qemu-system-x86_64", "-version"]), "this test needs qemu-system-x86_64");
+    kernel.expect("run `tests/run vm`, or `cargo test --test kernels -- --ignored fetch_kernels` first")
 }
 
 /// Whether the command can be started and succeeds.
@@ -165,28 +139,31 @@ pub struct TestEnv {
 }
 
 impl TestEnv {
-    pub fn mountable() -> Option<Self> {
-        can_mount().then(Self::new)
+    pub fn mountable() -> Self {
+        require_fuse();
+        Self::new()
     }
 
     /// Mounts a node in user heartbeat mode and creates a [cluster](Self::create_cluster) in its tree.
-    pub fn mounted(options: &str) -> Option<Self> {
-        let env = Self::mountable()?;
+    pub fn mounted(options: &str) -> Self {
+        let env = Self::mountable();
         env.ok(&format!("mount config --heartbeat-mode user {options}"));
         env.create_cluster();
-        Some(env)
+        env
     }
 
-    pub fn for_root(what: &str) -> Option<Self> {
-        if is_root(what) { Self::mountable() } else { None }
+    pub fn for_root() -> Self {
+        require_root();
+        Self::mountable()
     }
 
-    pub fn for_nobody(what: &str) -> Option<Self> {
-        nobody_can_mount(what).then(Self::owned_by_nobody)
+    pub fn for_nobody() -> Self {
+        require_fuse_for_nobody();
+        Self::owned_by_nobody()
     }
 
-    pub fn for_user(user: User) -> Option<Self> {
-        user.can_mount().then(if user == User::Current { Self::new } else { Self::owned_by_nobody })
+    pub fn for_user(user: User) -> Self {
+        if user == User::Current { Self::mountable() } else { Self::for_nobody() }
     }
 
     pub fn new() -> Self {
@@ -236,23 +213,14 @@ impl TestEnv {
     }
 
     /// Creates the 64 MiB image `name` and runs the command line `mkfs` on it. Panics if the command fails.
-    /// If the program is not installed, reports a skip and returns false.
     #[track_caller]
-    pub fn create_file_system(&self, name: &str, mkfs: &str) -> bool {
+    pub fn create_file_system(&self, name: &str, mkfs: &str) {
         fs::File::create(self.path(name)).unwrap().set_len(64 << 20).unwrap();
 
         let mut words = mkfs.split_whitespace();
         let program = words.next().unwrap();
         let mut mkfs = self.external(program);
-        let result = mkfs.env("PATH", "/usr/sbin:/sbin:/usr/bin:/bin").args(words).arg(name).output();
-        if result.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::NotFound) {
-            skip(&format!("tests with an existing file system: there is no {program}"));
-            return false;
-        }
-
-        let output = result.unwrap();
-        assert!(output.status.success(), "{output:?}");
-        true
+        ok(mkfs.env("PATH", "/usr/sbin:/sbin:/usr/bin:/bin").args(words).arg(name));
     }
 
     pub fn run_dir(&self) -> PathBuf {

@@ -155,9 +155,7 @@ pub fn restore_signals_in_children() {
 pub fn exhaust_descriptors(pid: i32) {
     use rustix::process::{Pid, Resource, Rlimit, prlimit};
 
-    // poll(2) fails if it gets more descriptors than the limit, so the limit is not zero.
-    let is_free = |fd: &u64| fs::symlink_metadata(format!("/proc/{pid}/fd/{fd}")).is_err();
-    let first_free = (0..).find(is_free);
-    prlimit(Pid::from_raw(pid), Resource::Nofile, Rlimit { current: first_free, maximum: first_free })
-        .unwrap();
+    // The standard streams fill this limit for good. It is not zero, because poll(2) accepts no more descriptors.
+    let limit = Some(3);
+    prlimit(Pid::from_raw(pid), Resource::Nofile, Rlimit { current: limit, maximum: limit }).unwrap();
 }

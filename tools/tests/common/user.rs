@@ -1,6 +1,6 @@
 //! The user that runs the command in a test.
 
-use super::{AS_NOBODY, can_mount, nobody_can_mount};
+use super::{AS_NOBODY, require_fuse, require_fuse_for_nobody};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum User {
@@ -15,10 +15,10 @@ impl User {
         self == Self::Current && rustix::process::geteuid().is_root()
     }
 
-    pub fn can_mount(self) -> bool {
+    pub fn require_fuse(self) {
         match self {
-            Self::Current => can_mount(),
-            Self::Nobody => nobody_can_mount("tests of the command with mounts"),
+            Self::Current => require_fuse(),
+            Self::Nobody => require_fuse_for_nobody(),
         }
     }
 
@@ -33,11 +33,11 @@ impl User {
 
 /// Defines two tests that call `fn NAME(user: User)`: `NAME::as_current_user` and `NAME::as_nobody`.
 ///
-/// With `for_each_user!(NAME)`, the first test is in the default tier and the second in the host tier. With
+/// With `for_each_user!(NAME, needs(Fuse))`, the first test is in the default tier and the second in the host tier. With
 /// `for_each_user!(NAME, ignore = "host tier: needs python3")`, both are in the given tier.
 macro_rules! for_each_user {
-    ($name:ident) => {
-        $crate::common::for_each_user!(@define $name, [], "host tier: needs root, to switch to another user");
+    ($name:ident $(, needs $needs:tt)?) => {
+        $crate::common::for_each_user!(@define $name, [$(#[needs $needs])?], "host tier: needs root, to switch to another user");
     };
     ($name:ident, ignore = $reason:literal) => {
         $crate::common::for_each_user!(@define $name, [#[ignore = $reason]], $reason);

@@ -7,10 +7,10 @@ use std::os::unix::fs::{chown, symlink};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use crate::common::labs::can_unshare;
+use crate::common::labs::require_namespaces;
 use crate::common::{
-    AS_NOBODY, PYTHON, TestEnv, User, assert_contains_all, can_mount, expect_exit, has_file, mounts_below,
-    nobody_can_mount, program, skip, stdout_of, succeeds,
+    AS_NOBODY, PYTHON, TestEnv, User, assert_contains_all, expect_exit, mounts_below, program, require_file,
+    require_fuse, require_fuse_for_nobody, stdout_of, succeeds,
 };
 use uo2cb::lab::{ErrorKind, Lab};
 use uo2cb::protocol::LabNodeState;
@@ -19,16 +19,21 @@ use uo2cb_test_support::create_executable::{copy, script};
 const EXAMPLES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/examples/ci");
 const STACK: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/examples/stack.py");
 
-// Each Rust example is itself a `#[test]` function, but must run only if its preconditions are met. The next
-// two tests therefore declare an example inside their body, where the test harness does not register it, and
-// call it themselves.
+// Each Rust example is itself a `#[test]` function, but must run only if its preconditions are met. The examples
+// are therefore declared inside functions, where the test harness does not register them.
 
 #[test]
+#[needs(Fuse)]
 fn single_node_rust_example_passes() -> Result<(), Box<dyn Error>> {
+    require_fuse();
+    run_single_node_example()
+}
+
+fn run_single_node_example() -> Result<(), Box<dyn Error>> {
     #[allow(unnameable_test_items, unreachable_pub)]
     #[path = "../../examples/ci/stack.rs"]
     mod example;
-    if can_mount() { example::a_node_comes_and_goes() } else { Ok(()) }
+    example::a_node_comes_and_goes()
 }
 
 /// This example needs `uo2cb` in `PATH` and stack.py in the current directory.
@@ -100,27 +105,21 @@ fn run_job(wrapper: &[&str], job: &[&str]) {
 
 const PYTEST: [&str; 3] = [PYTHON, "-m", "pytest"];
 
-pub(crate) fn has_pytest() -> bool {
-    let has = succeeds(&[&PYTEST[..], &["--version"]].concat());
-    if !has {
-        skip("the example for pytest: there is no python3-pytest");
-    }
-    has
+pub(crate) fn require_pytest() {
+    assert!(succeeds(&[&PYTEST[..], &["--version"]].concat()), "this test needs python3-pytest");
 }
 
 fn run_all_jobs(wrapper: &[&str]) {
     run_job(wrapper, &["./job.sh"]);
-    if !has_file(PYTHON, "the examples with a stack in Python") {
-        return;
-    }
+    require_file(PYTHON);
     run_job(wrapper, &[PYTHON, "test_stack.py"]);
     run_job(
         wrapper,
         &["./tests", "--ignored", "--exact", "integrations::ci_examples::lab_rust_example_passes"],
     );
-    if has_pytest() {
-        run_job(wrapper, &[&PYTEST[..], &["test_lab.py", "test_fencing.py", "test_tool.py"]].concat());
-    }
+    require_pytest();
+
+    run_job(wrapper, &[&PYTEST[..], &["test_lab.py", "test_fencing.py", "test_tool.py"]].concat());
 }
 
 /// Makes n1 declare n2 down although n2 is alive.
@@ -129,11 +128,10 @@ const EVICT_LIVE_NODE: &str = "run 1 -- rm /sys/kernel/config/cluster/c/heartbea
 const LINK_ALL: &str = "cd /sys/kernel/config/cluster/c; for n in $UO2CB_NODES; do ln -s $PWD/node/$n heartbeat/$UO2CB_REGION/$n; done";
 
 #[test]
+#[needs(Fuse, Namespaces)]
 fn lab_can_be_controlled_from_rust() {
-    let Some(env) = TestEnv::mountable() else { return };
-    if !can_unshare(User::Current) {
-        return;
-    }
+    let env = TestEnv::mountable();
+    require_namespaces(User::Current);
 
     let dir = env.path("lab");
     let lab = Lab::builder().program(program()).dir(&dir).up("--nodes 2 --mode user").unwrap();
@@ -176,16 +174,15 @@ fn lab_can_be_controlled_from_rust() {
 }
 
 #[test]
+#[needs(Fuse, Namespaces)]
 fn lab_errors_have_a_kind() {
     let missing = Lab::builder().program("/nowhere/uo2cb").up("").unwrap_err();
     assert_eq!(missing.kind(), ErrorKind::Io);
     let cause = missing.source().unwrap().downcast_ref::<std::io::Error>().unwrap();
     assert_eq!(cause.kind(), std::io::ErrorKind::NotFound);
 
-    let Some(env) = TestEnv::mountable() else { return };
-    if !can_unshare(User::Current) {
-        return;
-    }
+    let env = TestEnv::mountable();
+    require_namespaces(User::Current);
 
     let lab = Lab::builder().program(program()).dir(env.path("lab")).up("--nodes 2 --mode user").unwrap();
     for (command, kind) in [
@@ -214,10 +211,8 @@ fn lab_errors_have_a_kind() {
 #[test]
 #[ignore = "host tier: needs pytest"]
 fn violation_fails_a_pytest_test() {
-    let Some(env) = TestEnv::mountable() else { return };
-    if !has_pytest() {
-        return;
-    }
+    let env = TestEnv::mountable();
+    require_pytest();
 
     let dir = copy_examples(&env);
     let test = format!(
@@ -250,10 +245,9 @@ fn compare_fixture_graphs(env: &TestEnv, first_seed: u32, count: u32, options: &
 #[test]
 #[ignore = "host tier: needs pytest"]
 fn fixture_graphs_match_a_direct_run() {
-    let Some(env) = TestEnv::mountable() else { return };
-    if !has_pytest() || !can_unshare(User::Current) {
-        return;
-    }
+    let env = TestEnv::mountable();
+    require_pytest();
+    require_namespaces(User::Current);
 
     compare_fixture_graphs(&env, 0, 25, "");
 }
@@ -261,10 +255,9 @@ fn fixture_graphs_match_a_direct_run() {
 #[test]
 #[ignore = "host tier: needs pytest"]
 fn fixture_graphs_match_a_direct_run_with_a_disk_region() {
-    let Some(env) = TestEnv::mountable() else { return };
-    if !has_pytest() || !can_unshare(User::Current) {
-        return;
-    }
+    let env = TestEnv::mountable();
+    require_pytest();
+    require_namespaces(User::Current);
 
     env.ok("format disk");
     compare_fixture_graphs(&env, 25, 5, "--fast-clock --region R=disk");
@@ -274,9 +267,7 @@ fn fixture_graphs_match_a_direct_run_with_a_disk_region() {
 #[test]
 #[ignore = "host tier: needs pytest"]
 fn conftest_ignores_pytest_items_without_fixtures() {
-    if !has_pytest() {
-        return;
-    }
+    require_pytest();
     let dir = tempfile::tempdir().unwrap();
     let plugin = include_str!("plugin_without_fixtures.py");
     for (name, text) in [("plugin.py", plugin), ("x.own", ""), ("doc.py", "\"\"\"\n>>> 1 + 1\n2\n\"\"\"\n")] {
@@ -296,10 +287,8 @@ fn conftest_ignores_pytest_items_without_fixtures() {
 #[test]
 #[ignore = "host tier: needs pytest"]
 fn missing_stack_fails_its_test_immediately() {
-    let Some(env) = TestEnv::mountable() else { return };
-    if !has_pytest() {
-        return;
-    }
+    let env = TestEnv::mountable();
+    require_pytest();
 
     for name in ["conftest.py", "test_lab.py"] {
         env.write(name, env.ok(&format!("examples ci/{name}")));
@@ -313,10 +302,9 @@ fn missing_stack_fails_its_test_immediately() {
 #[test]
 #[ignore = "host tier: needs python3"]
 fn lab_check_commands_of_the_ci_jobs_pass() {
-    let Some(env) = TestEnv::mountable() else { return };
-    if !has_file(PYTHON, "a stack in Python") || !can_unshare(User::Current) {
-        return;
-    }
+    let env = TestEnv::mountable();
+    require_file(PYTHON);
+    require_namespaces(User::Current);
 
     symlink(Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap(), env.path("uo2cb")).unwrap();
     for name in ["workflow.yml", "gitlab.yml"] {
@@ -331,23 +319,18 @@ fn lab_check_commands_of_the_ci_jobs_pass() {
 #[test]
 #[ignore = "host tier: needs root and pytest"]
 fn jobs_pass_as_an_ordinary_user() {
-    if nobody_can_mount("the examples for CI") {
-        run_all_jobs(&[]);
-    }
+    require_fuse_for_nobody();
+
+    run_all_jobs(&[]);
 }
 
 /// Only the job's directory is writable, and the user is root only inside a user namespace.
 #[test]
 #[ignore = "host tier: needs root and pytest"]
 fn jobs_pass_in_a_container() {
-    if !nobody_can_mount("the examples for CI in a container") {
-        return;
-    }
+    require_fuse_for_nobody();
 
     let container = ["setpriv", "--no-new-privs", "unshare", "--user", "--map-root-user", "--mount"];
-    if !succeeds(&[&AS_NOBODY[..], &container, &["true"]].concat()) {
-        return skip("the examples for CI in a container: the user nobody cannot create a user namespace");
-    }
 
     let script = "set -e; mount --bind . .; cd \"$PWD\"; mount -o remount,bind,ro /; if touch /var/tmp/x; then exit 9; fi; exec \"$@\"";
     run_all_jobs(&[&container[..], &["sh", "-c", script, "sh"]].concat());
@@ -367,12 +350,9 @@ fn files_named_by_the_workflow_exist() {
 #[test]
 #[ignore = "host tier: needs pytest and gevent"]
 fn a_failed_command_fails_with_gevent_and_with_an_ignored_sigchld() {
-    if !has_pytest()
-        || !can_mount()
-        || !has_file("/usr/lib/python3/dist-packages/gevent", "the plugin with gevent")
-    {
-        return;
-    }
+    require_pytest();
+    require_fuse();
+    require_file("/usr/lib/python3/dist-packages/gevent");
     for (selection, patch) in
         [("not gevent", ""), ("gevent", "import gevent.monkey\ngevent.monkey.patch_all()\n")]
     {
@@ -391,12 +371,9 @@ fn a_failed_command_fails_with_gevent_and_with_an_ignored_sigchld() {
 #[test]
 #[ignore = "host tier: needs pytest, gevent and eventlet"]
 fn the_plugin_works_beside_mocks_gevent_and_eventlet() {
-    if !has_pytest()
-        || !can_mount()
-        || !has_file("/usr/lib/python3/dist-packages/eventlet", "the plugin with eventlet")
-    {
-        return;
-    }
+    require_pytest();
+    require_fuse();
+    require_file("/usr/lib/python3/dist-packages/eventlet");
     for patch in [
         "",
         // This is what `import grequests` does.
@@ -419,9 +396,8 @@ fn the_plugin_works_beside_mocks_gevent_and_eventlet() {
 #[test]
 #[ignore = "host tier: needs pytest"]
 fn mocks_do_not_reach_the_plugin_and_a_failed_hook_fails_one_test() {
-    if !has_pytest() || !can_mount() {
-        return;
-    }
+    require_pytest();
+    require_fuse();
     let env = TestEnv::new();
     env.write("conftest.py", plugin_as_one_file());
     env.write("test_mocks.py", include_str!("plugin_with_mocks.py"));

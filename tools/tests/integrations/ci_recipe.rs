@@ -6,8 +6,8 @@ use std::process::{Command, Stdio};
 
 use rustix::process::{Pid, Signal, kill_process};
 
-use crate::common::labs::can_unshare;
-use crate::common::{AS_NOBODY, KillOnDrop, TestEnv, User, expect_exit, nobody_can_mount, until};
+use crate::common::labs::require_namespaces;
+use crate::common::{AS_NOBODY, KillOnDrop, TestEnv, User, expect_exit, require_fuse_for_nobody, until};
 
 fn recipe() -> &'static str {
     let page = include_str!("../../../docs/start/ci.md");
@@ -42,9 +42,7 @@ fn start_job(env: &TestEnv, name: &str) -> KillOnDrop {
 #[test]
 #[ignore = "host tier: needs iproute2"]
 fn a_bash_script_continues_in_bash() {
-    if !can_unshare(User::Current) {
-        return;
-    }
+    require_namespaces(User::Current);
     let env = TestEnv::new();
     env.write("job", [recipe(), r#"words=("$@"); echo "${words[1]} in $PWD""#].concat());
 
@@ -56,9 +54,8 @@ fn a_bash_script_continues_in_bash() {
 #[test]
 #[ignore = "host tier: needs iproute2"]
 fn a_job_leaves_nothing_behind_even_if_it_is_killed() {
-    if !nobody_can_mount("the CI recipe") || !can_unshare(User::Nobody) {
-        return;
-    }
+    require_fuse_for_nobody();
+    require_namespaces(User::Nobody);
     let env = TestEnv::owned_by_nobody();
     env.write("job", [recipe(), include_str!("ci_recipe_job.sh")].concat());
     let count_files = || fs::read_dir(env.dir.path()).unwrap().count();

@@ -4,7 +4,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use crate::common::{TestEnv, assert_contains_all, has_file, ok, program, text};
+use crate::common::{TestEnv, assert_contains_all, ok, program, require_file, text};
 
 fn stage() -> TestEnv {
     let env = TestEnv::new();
@@ -40,9 +40,7 @@ fn links_in_the_installed_documents_lead_to_installed_files() {
 #[test]
 #[ignore = "host tier: needs man"]
 fn man_pages_render_without_warnings() {
-    if !has_file("/usr/bin/man", "rendering the man pages") {
-        return;
-    }
+    require_file("/usr/bin/man");
 
     let env = stage();
     let pages = [files(&env.path("usr/share/man/man1")), files(&env.path("usr/share/man/man5"))].concat();

@@ -18,13 +18,14 @@ use crate::common::processes::marked;
 use crate::common::random_kill::MARKER_VAR;
 use crate::common::terminal::Terminal;
 use crate::common::{
-    Daemon, Subscriber, TestEnv, assert_contains_all, can_mount, configfs_setup, fails, kill, ok, program,
-    skip, stdout_lines, stdout_of, text, until, wait_for_exit, wait_for_termination,
+    Daemon, Subscriber, TestEnv, assert_contains_all, configfs_setup, fails, kill, ok, program, require_fuse,
+    stdout_lines, stdout_of, text, until, wait_for_exit, wait_for_termination,
 };
 
 #[test]
+#[needs(Fuse)]
 fn mount_returns_when_the_tree_is_usable_and_umount_when_it_is_gone() {
-    let Some(env) = TestEnv::mountable() else { return };
+    let env = TestEnv::mountable();
 
     // `ok` reads stdout until EOF, so it would hang if the daemon kept the pipe open.
     let out = env.ok("mount config");
@@ -56,19 +57,25 @@ fn mount_returns_when_the_tree_is_usable_and_umount_when_it_is_gone() {
 #[test]
 fn invalid_mount_points_are_rejected() {
     let env = TestEnv::new();
+
+    env.fails("mount none", 1, "none: no such directory");
+    env.fails("umount none", 1, "none: no such directory");
+    assert_eq!(fs::read_dir(env.run_dir()).map_or(0, Iterator::count), 0);
+}
+
+#[test]
+#[needs(Fuse)]
+fn unusable_mount_points_are_refused() {
+    let env = TestEnv::mountable();
     env.write("file", "");
     fs::create_dir(env.path("full")).unwrap();
     env.write("full/file", "");
 
-    env.fails("mount none", 1, "none: no such directory");
-    env.fails("umount none", 1, "none: no such directory");
-    if can_mount() {
-        env.fails("mount file", 1, "file: not a directory");
-        env.fails("mount config --sysfs config", 2, "given as the mount point of two trees");
-        env.fails("mount full", 1, "full: the directory is not empty");
-        env.fails("mount config --sysfs full", 1, "full: the directory is not empty");
-        assert!(!mountpoint::ours(&env.mount));
-    }
+    env.fails("mount file", 1, "file: not a directory");
+    env.fails("mount config --sysfs config", 2, "given as the mount point of two trees");
+    env.fails("mount full", 1, "full: the directory is not empty");
+    env.fails("mount config --sysfs full", 1, "full: the directory is not empty");
+    assert!(!mountpoint::ours(&env.mount));
 
     // A daemon that did not start leaves neither socket nor log.
     assert_eq!(fs::read_dir(env.run_dir()).map_or(0, Iterator::count), 0);
@@ -123,23 +130,17 @@ fn format_writes_every_byte() {
         rustix::fs::seek(&file, rustix::fs::SeekFrom::Hole(0)).unwrap()
     };
 
-    // Some file systems store written zeros as holes. Write a file of zeros to detect such a file system, and
-    // skip the comparison there.
+    // Some file systems store even written zeros as holes.
     fs::write(env.path("zeros"), vec![0; 101 * 1024]).unwrap();
-    if hole("zeros") == 101 * 1024 {
-        assert_eq!(hole("disk"), 101 * 1024);
-    } else {
-        skip(
-            "the allocation by `uo2cb format`: the temporary directory's file system turns zeros into holes",
-        );
-    }
+    assert!(hole("disk") >= hole("zeros"));
 
     env.fails("format disk", 1, "File exists");
 }
 
 #[test]
+#[needs(Fuse)]
 fn unmounting_one_tree_stops_the_node() {
-    let Some(env) = TestEnv::mountable() else { return };
+    let env = TestEnv::mountable();
     env.create_dirs(&["sys", "debug"]);
     env.ok("mount config --sysfs sys --debugfs debug");
     let pid = env.pid();
@@ -157,9 +158,10 @@ fn unmounting_one_tree_stops_the_node() {
 }
 
 #[test]
+#[needs(Fuse)]
 fn shutdown_is_clean_under_load() {
     for signal in [None, Some(libc::SIGTERM), Some(libc::SIGINT), None, Some(libc::SIGTERM)] {
-        let Some(env) = TestEnv::mountable() else { return };
+        let env = TestEnv::mountable();
         let pid = env.mount();
         env.create_cluster();
         let _watch = env.subscribe("watch");
@@ -194,8 +196,9 @@ fn shutdown_is_clean_under_load() {
 /// Covers the errors that need a real daemon: those from the operating system, and those of calls through a
 /// mount.
 #[test]
+#[needs(Fuse)]
 fn log_explains_errors_and_collapses_repeats() {
-    let Some(env) = TestEnv::mountable() else { return };
+    let env = TestEnv::mountable();
     let pid = env.mount();
     let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let port = taken.local_addr().unwrap().port();
@@ -240,8 +243,9 @@ fn log_explains_errors_and_collapses_repeats() {
 }
 
 #[test]
+#[needs(Fuse)]
 fn foreground_node_can_log_to_stdout() {
-    let Some(env) = TestEnv::mountable() else { return };
+    let env = TestEnv::mountable();
     let child =
         env.command("mount config --foreground --mainline --log -").stdout(Stdio::piped()).spawn().unwrap();
     until("mounted", || env.at("cluster").exists());
@@ -270,8 +274,9 @@ fn assert_no_files(env: &TestEnv) {
 }
 
 #[test]
+#[needs(Fuse)]
 fn demo_succeeds_and_cleans_up() {
-    let Some(env) = TestEnv::mountable() else { return };
+    let env = TestEnv::mountable();
     let out = ok(&mut demo(&env, ""));
     assert_contains_all(
         &out,
@@ -326,10 +331,9 @@ fn interrupt_demo(after_line: &str, how: Interruption) {
 }
 
 #[test]
+#[needs(Fuse)]
 fn interrupted_demo_cleans_up() {
-    if !can_mount() {
-        return;
-    }
+    require_fuse();
 
     // Each case waits about 10 s for its nodes, so they run in parallel.
     std::thread::scope(|scope| {
@@ -367,8 +371,9 @@ fn help_fits_the_width_of_a_terminal() {
 }
 
 #[test]
+#[needs(Fuse)]
 fn watch_and_hold_exit_when_their_pipe_is_closed() {
-    let Some(env) = TestEnv::mounted("") else { return };
+    let env = TestEnv::mounted("");
     for args in ["watch", "hold R", "watch --json"] {
         let mut child = env.command(args).stdout(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap();
         let mut lines = stdout_lines(&mut child);
@@ -385,8 +390,9 @@ fn watch_and_hold_exit_when_their_pipe_is_closed() {
 }
 
 #[test]
+#[needs(Fuse)]
 fn json_stream_ends_with_a_reason() {
-    let Some(env) = TestEnv::mounted("") else { return };
+    let env = TestEnv::mounted("");
     for args in ["watch --json", "hold R --json"] {
         let mut subscriber = env.subscribe(args);
         subscriber.signal(libc::SIGTERM);
@@ -451,10 +457,7 @@ fn shell_completions(env: &TestEnv, (shell, script): (&str, &str), line: &str, w
 }
 
 fn completes_options_regions_and_mounts(shell: &str) {
-    let Some(env) = TestEnv::mounted("") else { return };
-    if env.external(shell).arg("--version").output().is_err() {
-        return skip(&format!("completions in {shell}: it is not installed"));
-    }
+    let env = TestEnv::mounted("");
 
     env.write("script", env.ok(&format!("completions {shell}")));
     fs::create_dir(env.at("cluster/c/heartbeat/8F3C0D9A")).unwrap();
@@ -478,6 +481,7 @@ fn completes_options_regions_and_mounts(shell: &str) {
 }
 
 #[test]
+#[needs(Fuse)]
 fn bash_completes_options_regions_and_mounts() {
     completes_options_regions_and_mounts("bash");
 }
@@ -506,8 +510,9 @@ fn help_pages_use_the_pager_on_a_terminal() {
 }
 
 #[test]
+#[needs(Fuse)]
 fn status_accepts_the_tree_as_an_argument() {
-    let Some(env) = TestEnv::mounted("") else { return };
+    let env = TestEnv::mounted("");
     let status = |options: &str| {
         let mut command = env.command(&format!("status {options}"));
         command.arg(&env.mount).env("UO2CB_MOUNT", "elsewhere");
@@ -519,9 +524,10 @@ fn status_accepts_the_tree_as_an_argument() {
 }
 
 #[test]
+#[needs(Fuse)]
 fn mount_recommends_status_only_on_a_terminal() {
     const HINT: &str = "`uo2cb status` says why";
-    let Some(env) = TestEnv::mountable() else { return };
+    let env = TestEnv::mountable();
     let (program, dir) = (program(), env.mount.display());
     let line = format!("'{0}' mount '{dir}' && '{0}' umount '{dir}'", program.display());
 
@@ -540,9 +546,10 @@ fn demo_reports_a_full_output_device() {
 }
 
 #[test]
+#[needs(Fuse)]
 fn node_notifies_systemd_and_exports_metrics() {
     for is_file in [true, false] {
-        let Some(env) = TestEnv::mountable() else { return };
+        let env = TestEnv::mountable();
         let path = env.path("notify").display().to_string();
         let (address, name) = if is_file {
             (SocketAddr::from_pathname(&path), path)
@@ -571,8 +578,9 @@ fn node_notifies_systemd_and_exports_metrics() {
 
 /// A stale metrics file would report a dead node as healthy.
 #[test]
+#[needs(Fuse)]
 fn metrics_report_a_dead_or_unstarted_node_as_down() {
-    let Some(env) = TestEnv::mountable() else { return };
+    let env = TestEnv::mountable();
     env.create_dirs(&["a", "b"]);
     let write = |name: &str| {
         let file = format!("{name}.prom");

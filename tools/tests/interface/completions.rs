@@ -6,7 +6,7 @@ use std::fs;
 use std::os::unix::ffi::OsStrExt;
 
 use crate::common::terminal::Terminal;
-use crate::common::{TestEnv, has_file, program};
+use crate::common::{TestEnv, program, require_file};
 use uo2cb_test_support::poll::until_some;
 use uo2cb_test_support::port::reserve;
 
@@ -66,11 +66,9 @@ const FISH: Shell = Shell {
 };
 
 impl Shell {
-    fn open(&self) -> Option<(TestEnv, Terminal)> {
-        let env = TestEnv::mountable()?;
-        if !has_file(self.requires, "completions in a shell") {
-            return None;
-        }
+    fn open(&self) -> (TestEnv, Terminal) {
+        let env = TestEnv::mountable();
+        require_file(self.requires);
 
         env.ok(&format!("mount config --heartbeat-mode user --nodes n1=127.0.0.1:{} --local n1", reserve()));
         install_recorder(&env);
@@ -82,7 +80,7 @@ impl Shell {
         let mut terminal = Terminal::new(&env, &format!("env {environment} {}", self.start));
         terminal.press(&format!("{}\r", self.setup));
         terminal.wait("ready");
-        Some((env, terminal))
+        (env, terminal)
     }
 }
 
@@ -112,7 +110,7 @@ fn recorded_args(env: &TestEnv, what: &str) -> Vec<u8> {
 }
 
 fn assert_only_plain_names_are_offered(shell: &Shell) {
-    let Some((env, mut terminal)) = shell.open() else { return };
+    let (env, mut terminal) = shell.open();
     let shell = shell.name;
 
     for name in NAMES {
@@ -140,7 +138,7 @@ fn assert_only_plain_names_are_offered(shell: &Shell) {
 
 /// Completion must keep the typed prefix, even if it contains a quote, `:` or `=`, or matches several names.
 fn assert_prefixes_are_completed(shell: &Shell) {
-    let Some((env, mut terminal)) = shell.open() else { return };
+    let (env, mut terminal) = shell.open();
     let shell = shell.name;
     for name in ["two-words", "two-worlds", "a:b=c", "$(touch made) 1"] {
         fs::create_dir(env.at("cluster/c/heartbeat").join(name)).unwrap();
@@ -173,11 +171,13 @@ fn assert_prefixes_are_completed(shell: &Shell) {
 }
 
 #[test]
+#[needs(Fuse, "/bin/bash")]
 fn bash_offers_only_plain_names() {
     assert_only_plain_names_are_offered(&BASH);
 }
 
 #[test]
+#[needs(Fuse, "/bin/bash")]
 fn bash_completes_partial_names() {
     assert_prefixes_are_completed(&BASH);
 }

@@ -9,12 +9,12 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use super::doc_output::output_matches;
-use crate::common::labs::can_unshare;
+use crate::common::labs::require_namespaces;
 use crate::common::{
-    AS_NOBODY, PYTHON, TestEnv, User, assert_contains_all, can_mount, expect_exit, for_each_user, has_file,
-    is_root,
+    AS_NOBODY, PYTHON, TestEnv, User, assert_contains_all, expect_exit, for_each_user, require_file,
+    require_fuse, require_root,
 };
-use crate::integrations::ci_examples::has_pytest;
+use crate::integrations::ci_examples::require_pytest;
 
 fn repository(path: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(path)
@@ -62,22 +62,31 @@ macro_rules! pages {
 
 pages! {
     PLAIN_PAGES, run_page;
+    #[needs(Fuse, Namespaces)]
     running_a_node "docs/node/running-a-node.md",
+    #[needs(Fuse)]
     call_faults "docs/reference/call-faults.md",
+    #[needs(Fuse, Namespaces)]
     labs "docs/stacks/labs.md",
     #[ignore = "host tier: needs ocfs2-tools"]
     unmodified_tools "docs/tools/unmodified-tools.md",
+    #[needs(Fuse)]
     configfs_tree "docs/reference/configfs-tree.md",
+    #[needs(Fuse)]
     ci "docs/start/ci.md",
 }
 
 pages! {
     PAGES_WITH_OUTPUT, compare_page;
+    #[needs(Fuse, Namespaces)]
     fast_clock "docs/stacks/fast-clock.md",
+    #[needs(Fuse, Namespaces)]
     error_paths "docs/tools/error-paths.md",
+    #[needs(Fuse, Namespaces)]
     commands_on_a_node "docs/reference/commands-on-a-node.md",
     #[ignore = "host tier: needs pytest"]
     pytest "docs/reference/pytest.md",
+    #[needs(Fuse, Namespaces)]
     writing_a_stack "docs/stacks/writing-a-stack.md",
     #[ignore = "host tier: needs python3"]
     checking_a_stack "docs/stacks/checking-a-stack.md",
@@ -87,8 +96,11 @@ pages! {
 
 pages! {
     NODE_PAGES, |page| compare_node_page(User::Current, page);
+    #[needs(Fuse)]
     disk_heartbeat "docs/node/disk-heartbeat.md",
+    #[needs(Fuse, Namespaces)]
     network_and_quorum "docs/node/network-and-quorum.md",
+    #[needs(Fuse)]
     fencing "docs/node/fencing.md",
 }
 
@@ -117,47 +129,49 @@ fn every_page_with_commands_has_a_test() {
 #[test]
 #[ignore = "cluster tier: needs Corosync"]
 fn corosync() {
-    let what = format!("the commands of {COROSYNC}");
-    if has_file("/usr/sbin/corosync", &what) && is_root(&what) {
-        run_page(COROSYNC);
-    }
+    require_file("/usr/sbin/corosync");
+    require_root();
+
+    run_page(COROSYNC);
 }
 
 fn first_session(user: User) {
-    let Some(env) = TestEnv::for_user(user) else { return };
+    let env = TestEnv::for_user(user);
     let (_, first_node) = &sections(README)[0];
     run_with_busy_port(&env, README, first_node, user.prefix());
 
     compare_node_page(user, README);
 }
-for_each_user!(first_session);
+for_each_user!(first_session, needs(Fuse, Namespaces));
 
-/// Most sections of these pages need no namespaces.
 fn compare_node_page(user: User, page: &str) {
     let sections = sections(page);
     assert!(!sections.is_empty(), "{page} has commands");
 
     for (title, commands) in sections {
-        if !commands.contains("--net namespaces") || can_unshare(user) {
-            compare_output(user, page, &title, &commands);
+        if commands.contains("--net namespaces") {
+            require_namespaces(user);
         }
+        compare_output(user, page, &title, &commands);
     }
 }
 
 fn user_heartbeat(user: User) {
     compare_node_page(user, USER_HEARTBEAT);
 }
-for_each_user!(user_heartbeat);
+for_each_user!(user_heartbeat, needs(Fuse, Namespaces));
 
 #[test]
+#[needs(Fuse, Namespaces)]
 fn status_is_shown_whole() {
     const PAGE: &str = "docs/node/running-a-node.md";
     let (title, commands) =
         sections(PAGE).into_iter().find(|(title, _)| title == "Reading the status").unwrap();
 
-    if can_mount() && can_unshare(User::Current) {
-        compare_output(User::Current, PAGE, &title, &commands);
-    }
+    require_fuse();
+    require_namespaces(User::Current);
+
+    compare_output(User::Current, PAGE, &title, &commands);
 }
 
 fn compare_page(page: &str) {
@@ -165,9 +179,8 @@ fn compare_page(page: &str) {
     // With its own timeout of 1.5 s, the stack could fence a healthy node on a busy host.
     let with_long_timeout = format!("{EXAMPLE_STACK} | sed 's/^TIMEOUT = 1.5/TIMEOUT = 5/'");
 
-    if !can_mount() || !can_unshare(User::Current) {
-        return;
-    }
+    require_fuse();
+    require_namespaces(User::Current);
     for (title, commands) in sections(page) {
         compare_output(User::Current, page, &title, &commands.replace(EXAMPLE_STACK, &with_long_timeout));
     }
@@ -192,7 +205,7 @@ fn setup_commands(page: &str) -> String {
 
 /// Runs the commands of a section, which must print the section's `text` blocks.
 fn compare_output(user: User, page: &str, title: &str, commands: &str) {
-    let Some(env) = TestEnv::for_user(user) else { return };
+    let env = TestEnv::for_user(user);
     let port = uo2cb_test_support::port::reserve().to_string();
     let mut shell = env.external("env");
     shell.args(user.prefix()).arg("bash");
@@ -222,10 +235,9 @@ fn assert_shown(markdown: &str, output: &str, title: &str) {
 #[test]
 #[ignore = "host tier: needs pytest"]
 fn first_pytest_test() {
-    let Some(env) = TestEnv::mountable() else { return };
-    if !can_unshare(User::Current) || !has_pytest() {
-        return;
-    }
+    let env = TestEnv::mountable();
+    require_namespaces(User::Current);
+    require_pytest();
 
     let readme = fs::read_to_string(repository(README)).unwrap();
     let (_, rest) = readme.split_once("```python\n").unwrap();
@@ -242,10 +254,8 @@ fn first_pytest_test() {
 #[test]
 #[ignore = "host tier: needs root and pytest"]
 fn tutorial() {
-    let Some(env) = TestEnv::for_nobody(TUTORIAL) else { return };
-    if !has_file(PYTHON, TUTORIAL) {
-        return;
-    }
+    let env = TestEnv::for_nobody();
+    require_file(PYTHON);
 
     // Use real-time scheduling, so that a busy host cannot starve a healthy node of CPU. The tutorial's
     // cluster stack would fence such a node after 1.5 s. All processes of the session inherit the scheduling
@@ -277,9 +287,7 @@ fn run_with_busy_port(env: &TestEnv, page: &str, commands: &str, prefix: &[&str]
 
 /// Runs each section of a page in a new directory.
 fn run_page(page: &str) {
-    if !can_mount() {
-        return;
-    }
+    require_fuse();
 
     let port = uo2cb_test_support::port::reserve().to_string();
     let sections = sections(page);
@@ -292,12 +300,11 @@ fn run_page(page: &str) {
             pairs.iter().any(|(begin, end)| commands.contains(begin) && commands.contains(end));
         assert!(is_self_contained, "{title}: must start and stop its own node");
 
-        if commands.contains("mkfs.ocfs2") && !has_file("/sbin/mkfs.ocfs2", &format!("{page}, {title}")) {
-            continue;
+        if commands.contains("mkfs.ocfs2") {
+            require_file("/sbin/mkfs.ocfs2");
         }
-        let needs_namespaces = commands.contains("uo2cb lab run") || commands.contains("--net namespaces");
-        if needs_namespaces && !can_unshare(User::Current) {
-            continue;
+        if commands.contains("uo2cb lab run") || commands.contains("--net namespaces") {
+            require_namespaces(User::Current);
         }
 
         let env = TestEnv::new();

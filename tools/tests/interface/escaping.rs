@@ -22,8 +22,9 @@ const NAMES: [(&[u8], &str, &str); 5] = [
 ];
 
 #[test]
+#[needs(Fuse)]
 fn all_commands_resolve_unusual_names() {
-    let Some(env) = TestEnv::mountable() else { return };
+    let env = TestEnv::mountable();
     env.ok(&format!("mount config --heartbeat-mode user --nodes n1=127.0.0.1:{} --local n1", reserve()));
 
     for (name, listed, escaped) in NAMES {
@@ -54,8 +55,9 @@ fn all_commands_resolve_unusual_names() {
 }
 
 #[test]
+#[needs(Fuse)]
 fn control_characters_are_escaped_in_all_output() {
-    let Some(env) = TestEnv::mountable() else { return };
+    let env = TestEnv::mountable();
     let dir = env.path("tree\u{202e}\n\u{85}");
     fs::create_dir(&dir).unwrap();
 
@@ -93,8 +95,9 @@ fn control_characters_are_escaped_in_all_output() {
 }
 
 #[test]
+#[needs(Fuse)]
 fn disk_name_cannot_forge_an_output_line() {
-    let Some(env) = TestEnv::mountable() else { return };
+    let env = TestEnv::mountable();
     let disk = "a\\b\nforged";
     ok(env.command("format --slots 3").arg(disk));
     let mount = |dir: &str, node: &str| {

@@ -16,8 +16,8 @@ use uo2cb_core::heartbeat::disk::Block;
 use uo2cb_test_support::port::reserve;
 
 use crate::common::json_keys::{Keys, collect_keys, documented_keys, section};
-use crate::common::labs::{Labs, can_unshare};
-use crate::common::{TestEnv, User, can_mount, encode_slot, has_file, is_root, ok, text, until};
+use crate::common::labs::{Labs, require_namespaces};
+use crate::common::{TestEnv, User, encode_slot, ok, require_file, require_fuse, require_root, text, until};
 
 /// The JSON keys that have been printed, by section of the documentation.
 #[derive(Default)]
@@ -156,7 +156,7 @@ fn collect_covered_mount(printed: &mut Printed) {
 
 fn collect_partition() -> Printed {
     let mut printed = Printed::default();
-    let labs = Labs::of(User::Current).unwrap();
+    let labs = Labs::of(User::Current);
     labs.ok("lab up --nodes 2 --net namespaces --set dead_threshold=5,idle_timeout_ms=2500");
     labs.ok("lab wait connected n2 --on 1");
 
@@ -263,10 +263,8 @@ fn collect_volume(printed: &mut Printed) {
 fn keys_of_a_lab_match_the_documentation() {
     // The test needs root. If an ordinary user starts a lab with network namespaces, its trees are mounted
     // where `cause_observation_gap` cannot reach them.
-    let Some(labs) = Labs::with_namespaces(User::Current) else { return };
-    if !is_root("the keys of a lab") {
-        return;
-    }
+    let labs = Labs::with_namespaces(User::Current);
+    require_root();
 
     let mut printed = Printed::default();
     ok(labs.command("lab up --nodes 2 --mode user --net namespaces").env("UO2CB_CONSUMER_TIMEOUT", "20s"));
@@ -296,10 +294,9 @@ fn keys_of_a_lab_match_the_documentation() {
 }
 
 #[test]
+#[needs(Fuse)]
 fn keys_of_user_heartbeat_match_the_documentation() {
-    if !can_mount() {
-        return;
-    }
+    require_fuse();
     let mut printed = Printed::default();
     collect_user_heartbeat(&mut printed);
     printed.check(&["wait --json", "start --json", "log-format json"]);
@@ -310,10 +307,10 @@ fn keys_of_user_heartbeat_match_the_documentation() {
 #[test]
 #[ignore = "host tier: needs root and ocfs2-tools"]
 fn keys_of_status_watch_and_dump_match_the_documentation() {
-    let what = "the keys of status, watch and dump";
-    if !(can_mount() && is_root(what) && has_file(MKFS, what) && can_unshare(User::Current)) {
-        return;
-    }
+    require_fuse();
+    require_root();
+    require_file(MKFS);
+    require_namespaces(User::Current);
 
     let mut printed = Printed::default();
     let others = [collect_partition, collect_disk_problems].map(std::thread::spawn);

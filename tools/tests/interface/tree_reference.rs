@@ -12,7 +12,7 @@ use std::{io, thread};
 use uo2cb_core::Errno;
 use uo2cb_test_support::port::reserve;
 
-use crate::common::{Subscriber, TestEnv, can_mount, collapse_whitespace, until};
+use crate::common::{Subscriber, TestEnv, collapse_whitespace, require_fuse, until};
 
 const PAGE: &str = include_str!("../../docs/reference/configfs-tree.md");
 
@@ -250,10 +250,9 @@ fn documented_attributes(env: &TestEnv, method: &str) -> Attributes {
 }
 
 #[test]
+#[needs(Fuse)]
 fn attributes_have_the_documented_modes_and_defaults() {
-    if !can_mount() {
-        return;
-    }
+    require_fuse();
 
     let titles = PAGE.lines().filter(|line| line.starts_with("## ") && *line != "## Examples");
     assert_eq!(titles.count(), SECTIONS.len(), "a section of the page is not tested");
@@ -302,9 +301,7 @@ fn sample_values(description: &str) -> (Vec<String>, Vec<String>) {
 #[test]
 #[ignore = "host tier: slow, and depends on the user"]
 fn attributes_store_the_documented_values_and_nothing_outside_their_range() {
-    if !can_mount() {
-        return;
-    }
+    require_fuse();
 
     for section in &SECTIONS {
         for row in section.attributes().iter().filter(|row| row.mode == "0644") {
@@ -446,9 +443,7 @@ const ERROR_CASES: &[(Section, &[(&str, &str)])] = &[
 #[test]
 #[ignore = "host tier: slow, and depends on the user"]
 fn operations_fail_with_exactly_the_documented_errors() {
-    if !can_mount() {
-        return;
-    }
+    require_fuse();
 
     assert_eq!(ERROR_CASES.len(), SECTIONS.len());
     for (section, cases) in ERROR_CASES {

@@ -44,8 +44,9 @@ fn usage_errors_name_the_working_form() {
 }
 
 #[test]
+#[needs(Fuse)]
 fn hold_explains_how_to_set_the_local_node() {
-    let Some(env) = TestEnv::mountable() else { return };
+    let env = TestEnv::mountable();
     env.mount();
     std::fs::create_dir_all(env.path("config/cluster/c/heartbeat/R")).unwrap();
     env.fails("hold R", 1, "no local node is configured (EINVAL); write 1 to");

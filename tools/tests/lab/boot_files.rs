@@ -25,7 +25,7 @@ fn restart(labs: &Labs, status: i32) -> String {
 }
 
 fn a_rolling_timeout_change_splits_the_cluster(user: User) {
-    let Some(labs) = Labs::of(user) else { return };
+    let labs = Labs::of(user);
     labs.ok(UP);
     labs.ok("lab wait connected n1 --on 2");
     assert_eq!(sh(&labs, SHOW), UNEDITED);
@@ -44,7 +44,7 @@ fn a_rolling_timeout_change_splits_the_cluster(user: User) {
     assert!(!labs.run("lab wait connected n2 --on 1 --timeout 10s").status.success());
     assert_contains_all(&labs.ok("lab logs"), &["9000 ms", "5000 ms"]);
 }
-for_each_user!(a_rolling_timeout_change_splits_the_cluster);
+for_each_user!(a_rolling_timeout_change_splits_the_cluster, needs(Fuse, Namespaces));
 
 fn edits_are_applied(labs: &Labs) {
     let edit = r#"printf '\357\273\277export O2CB_ENABLED="true"\r\n# later\r\nO2CB_BOOTCLUSTER=web # new\r\n' >$defaults
@@ -67,8 +67,9 @@ fn edits_are_applied(labs: &Labs) {
 }
 
 #[test]
+#[needs(Fuse, Namespaces)]
 fn edits_are_applied_in_a_sandbox() {
-    let Some(labs) = Labs::of(User::Current) else { return };
+    let labs = Labs::of(User::Current);
     labs.ok(UP);
     edits_are_applied(&labs);
 }
@@ -81,8 +82,9 @@ fn edits_are_applied_in_the_fallback() {
 }
 
 #[test]
+#[needs(Fuse, Namespaces)]
 fn global_heartbeat_starts_only_the_listed_regions() {
-    let Some(labs) = Labs::of(User::Current) else { return };
+    let labs = Labs::of(User::Current);
     labs.ok(&format!("{UP},mode=global --disks 2"));
     labs.ok("lab stop 1");
     let regions = || sh(&labs, "cd /sys/kernel/config/cluster/c/heartbeat; echo */");
@@ -99,8 +101,9 @@ fn global_heartbeat_starts_only_the_listed_regions() {
 }
 
 #[test]
+#[needs(Fuse, Namespaces)]
 fn a_bad_file_is_reported_and_can_be_repaired() {
-    let Some(labs) = Labs::of(User::Current) else { return };
+    let labs = Labs::of(User::Current);
     labs.ok(UP);
     labs.ok("lab stop 1");
     sh(&labs, "cp $conf $defaults $UO2CB_DATA");
@@ -130,8 +133,9 @@ fn a_bad_file_is_reported_and_can_be_repaired() {
 }
 
 #[test]
+#[needs(Fuse, Namespaces)]
 fn a_lab_has_short_timeouts_by_default() {
-    let Some(labs) = Labs::of(User::Current) else { return };
+    let labs = Labs::of(User::Current);
     labs.ok("lab up --nodes 2 --fast-clock");
     assert_eq!(sh(&labs, SHOW), "c/ node/n1 node/n2 heartbeat/R/ 5000 1000 7 local\n");
 }

@@ -9,8 +9,9 @@ const PRINT_ENV: &str =
     r#"echo "$UO2CB_LAB $UO2CB_NODE of $UO2CB_NODES in $UO2CB_REGION"; command -v uo2cb >&2"#;
 
 #[test]
+#[needs(Fuse, Namespaces)]
 fn variables_are_the_same_in_all_run_modes() {
-    let Some(labs) = Labs::of(User::Current) else { return };
+    let labs = Labs::of(User::Current);
     labs.ok("lab up --mode user --nodes 3");
     let lab = std::fs::canonicalize(labs.path("lab")).unwrap();
 
@@ -30,8 +31,9 @@ fn variables_are_the_same_in_all_run_modes() {
 
 /// With `--kernel-version 7.3`, readdir lists attributes before directories, as Linux 7.3 does.
 #[test]
+#[needs(Fuse, Namespaces)]
 fn kernel_version_option_applies_to_the_nodes() {
-    let Some(labs) = Labs::of(User::Current) else { return };
+    let labs = Labs::of(User::Current);
     let last = || ok(labs.command("lab run 1 -- sh -c").arg("ls -U /sys/kernel/config/cluster | tail -n 1"));
 
     labs.ok("lab up --mode user --nodes 1 --kernel-version 7.3");
@@ -48,8 +50,9 @@ fn kernel_version_option_applies_to_the_nodes() {
 }
 
 #[test]
+#[needs(Fuse, Namespaces)]
 fn data_directory_survives_a_node_restart() {
-    let Some(labs) = Labs::of(User::Current) else { return };
+    let labs = Labs::of(User::Current);
     labs.ok("lab up --mode user --nodes 2");
     let sh = |mode: &str, script: &str| ok(labs.command(&format!("lab run 2 {mode} -- sh -ec")).arg(script));
     sh("--shared-namespaces", "echo kept >$UO2CB_DATA/file; touch /run/lost");
@@ -72,7 +75,7 @@ fn data_directory_survives_a_node_restart() {
 #[test]
 #[ignore = "host tier: needs python3"]
 fn example_stack_can_be_started_manually() {
-    let Some(labs) = Labs::requiring(PYTHON, "the example stack") else { return };
+    let labs = Labs::requiring(PYTHON);
     labs.ok("lab up --mode user --nodes 2");
     labs.write("stack.py", labs.ok("examples stack.py"));
 

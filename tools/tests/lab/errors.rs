@@ -8,16 +8,18 @@ use crate::common::labs::Labs;
 use crate::common::{User, expect_error, expect_exit, ok, send_request};
 
 #[test]
+#[needs(Fuse, Namespaces)]
 fn a_missing_lab_or_unusable_path_is_reported_in_one_line() {
-    let Some(labs) = Labs::of(User::Current) else { return };
+    let labs = Labs::of(User::Current);
     labs.fails("lab status", "lab: no lab found; start one with `uo2cb lab up`");
     labs.fails("lab --dir . up", "directory is not empty");
     labs.fails("lab up --disk none", "none: no such file; create it with: uo2cb format none");
 }
 
 #[test]
+#[needs(Fuse, Namespaces)]
 fn recommended_commands_quote_their_paths() {
-    let Some(labs) = Labs::of(User::Current) else { return };
+    let labs = Labs::of(User::Current);
     let name = "my $lab";
     expect_error(labs.command("lab up --disk").arg(name), 1, "uo2cb format 'my $lab'");
     expect_error(labs.command("lab up").arg(name), 2, "uo2cb lab --dir 'my $lab' up");
@@ -32,8 +34,9 @@ fn recommended_commands_quote_their_paths() {
 }
 
 #[test]
+#[needs(Fuse, Namespaces)]
 fn a_directory_that_only_resembles_a_lab_is_left_alone() {
-    let Some(labs) = Labs::of(User::Current) else { return };
+    let labs = Labs::of(User::Current);
     fs::create_dir_all(labs.path("mine/run")).unwrap();
     labs.write("mine/lab.json", "");
     labs.write("mine/run/precious", "");
@@ -44,8 +47,9 @@ fn a_directory_that_only_resembles_a_lab_is_left_alone() {
 }
 
 #[test]
+#[needs(Fuse, Namespaces)]
 fn errors_are_reported_in_one_line() {
-    let Some(labs) = Labs::of(User::Current) else { return };
+    let labs = Labs::of(User::Current);
     labs.write("text", "no disk");
     labs.fails("lab up --disk text --nodes 1", "n1 failed to start: ");
     let leftovers = labs.processes("lab");
@@ -81,8 +85,9 @@ fn errors_are_reported_in_one_line() {
 }
 
 #[test]
+#[needs(Fuse, Namespaces)]
 fn a_node_outside_a_lab_rejects_fault_injection() {
-    let Some(labs) = Labs::of(User::Current) else { return };
+    let labs = Labs::of(User::Current);
     labs.mount();
     let mut client = labs.client();
 
@@ -93,7 +98,7 @@ fn a_node_outside_a_lab_rejects_fault_injection() {
 #[test]
 #[ignore = "host tier: needs root, to create files of another user"]
 fn the_directory_of_another_user_is_refused() {
-    let Some(labs) = Labs::for_root("a lab directory of another user") else { return };
+    let labs = Labs::for_root();
     fs::create_dir(labs.path("theirs")).unwrap();
     std::os::unix::fs::chown(labs.path("theirs"), Some(65_534), None).unwrap();
     labs.fails("lab --dir theirs up", "theirs: belongs to another user (UID 65534)");

@@ -5,7 +5,9 @@ use std::path::Path;
 use std::process::Stdio;
 
 use crate::common::labs::Labs;
-use crate::common::{User, assert_contains_all, for_each_user, has_file, is_root, kill, ok, stdout_lines};
+use crate::common::{
+    User, assert_contains_all, for_each_user, kill, ok, require_file, require_root, stdout_lines,
+};
 use uo2cb_test_support::create_executable;
 
 /// A region name in the format of an OCFS2 volume UUID.
@@ -13,7 +15,7 @@ const UUID: &str = "8F3C0D9A4B7E4C21A6D55E0B9C1F7A32";
 
 /// Runs the unchanged example `agent.sh`, which is the starting point for stack authors.
 fn minimal_example_agent_manages_links(user: User) {
-    let Some(labs) = Labs::with_namespaces(user) else { return };
+    let labs = Labs::with_namespaces(user);
     let agent = concat!(env!("CARGO_MANIFEST_DIR"), "/examples/agent.sh");
     create_executable::copy(Path::new(agent), &labs.path("agent.sh"));
     labs.ok("lab up --mode user");
@@ -49,16 +51,15 @@ fn minimal_example_agent_manages_links(user: User) {
     labs.ok(&run(1, &format!("leave {UUID}")));
     assert!(!labs.path("lab/n1/cluster/c/heartbeat").join(UUID).exists());
 }
-for_each_user!(minimal_example_agent_manages_links);
+for_each_user!(minimal_example_agent_manages_links, needs(Fuse, Namespaces));
 
 #[test]
 #[ignore = "host tier: needs root, loop devices and ocfs2-tools"]
 fn ocfs2_hb_ctl_starts_a_disk_heartbeat() {
-    let what = "ocfs2_hb_ctl on a lab";
-    if !has_file("/sbin/ocfs2_hb_ctl", what) || !has_file("/dev/loop-control", what) || !is_root(what) {
-        return;
-    }
-    let Some(labs) = Labs::of(User::Current) else { return };
+    require_file("/sbin/ocfs2_hb_ctl");
+    require_file("/dev/loop-control");
+    require_root();
+    let labs = Labs::of(User::Current);
 
     fs::File::create(labs.path("volume")).unwrap().set_len(64 << 20).unwrap();
     labs.ok("lab up --set dead_threshold=11");

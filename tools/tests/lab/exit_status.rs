@@ -10,8 +10,9 @@ use crate::common::labs::Labs;
 use crate::common::{TestEnv, User, assert_contains_all, fails, has_terminated, ok, text, until};
 
 #[test]
+#[needs(Fuse, Namespaces)]
 fn a_failed_request_is_reported() {
-    let Some(labs) = Labs::of(User::Current) else { return };
+    let labs = Labs::of(User::Current);
     labs.ok("lab --panic-at observer up --mode user");
     let states = || [1, 2, 3].map(|node| labs.node(node).0);
 
@@ -59,8 +60,9 @@ fn a_failed_request_is_reported() {
 }
 
 #[test]
+#[needs(Fuse, Namespaces)]
 fn incomplete_logs_are_reported() {
-    let Some(labs) = Labs::of(User::Current) else { return };
+    let labs = Labs::of(User::Current);
     // With SIGXFSZ ignored, a file size limit makes writes fail as a full disk does.
     ok(&mut labs.shell("trap '' XFSZ; exec \"$0\" lab up --mode user --nodes 2"));
     assert_eq!(labs.status("lab").log_error, None);
@@ -77,8 +79,9 @@ fn incomplete_logs_are_reported() {
 }
 
 #[test]
+#[needs(Fuse, Namespaces)]
 fn an_incomplete_node_log_is_reported() {
-    let Some(labs) = Labs::of(User::Current) else { return };
+    let labs = Labs::of(User::Current);
     let start_with_full_log = || {
         labs.ok("lab up --mode user --nodes 2");
         let node = labs.status("lab").nodes[1].lab.pid.unwrap();

@@ -24,8 +24,9 @@ fn partition_two_nodes(labs: &Labs) {
 }
 
 #[test]
+#[needs(Fuse, Namespaces)]
 fn the_higher_of_two_partitioned_nodes_is_fenced() {
-    let Some(labs) = Labs::with_namespaces(User::Current) else { return };
+    let labs = Labs::with_namespaces(User::Current);
     labs.up_fast("--nodes 2 --net namespaces");
 
     partition_two_nodes(&labs);
@@ -35,7 +36,7 @@ fn the_higher_of_two_partitioned_nodes_is_fenced() {
 #[test]
 #[ignore = "host tier: slow, and depends on the user"]
 fn the_higher_of_two_partitioned_nodes_is_fenced_in_real_time() {
-    let Some(labs) = Labs::with_namespaces(User::Current) else { return };
+    let labs = Labs::with_namespaces(User::Current);
     labs.ok("lab up --nodes 2 --net namespaces --set dead_threshold=11,idle_timeout_ms=3000");
 
     partition_two_nodes(&labs);
@@ -44,7 +45,7 @@ fn the_higher_of_two_partitioned_nodes_is_fenced_in_real_time() {
 #[test]
 #[ignore = "host tier: needs root, to switch to another user"]
 fn one_node_is_killed_and_another_is_isolated() {
-    let Some(labs) = Labs::of(User::Nobody) else { return };
+    let labs = Labs::of(User::Nobody);
     labs.up_fast("--net namespaces");
     // Each node is up when `lab up` returns, but its peers may notice only at their next heartbeat.
     labs.ok("lab wait agreed R");
@@ -76,8 +77,9 @@ fn one_node_is_killed_and_another_is_isolated() {
 }
 
 #[test]
+#[needs(Fuse, Namespaces)]
 fn injected_disk_hang_fences_only_that_node() {
-    let Some(labs) = Labs::of(User::Current) else { return };
+    let labs = Labs::of(User::Current);
     labs.up_fast("--nodes 2");
 
     labs.expect_exit("lab disk-fault 2 hanging", 2);
@@ -95,8 +97,9 @@ fn injected_disk_hang_fences_only_that_node() {
 
 /// Each fault is healed before any node has to self-fence.
 #[test]
+#[needs(Fuse, Namespaces)]
 fn faults_can_be_injected_and_healed() {
-    let Some(labs) = Labs::with_namespaces(User::Current) else { return };
+    let labs = Labs::with_namespaces(User::Current);
     labs.up_fast("--nodes 2 --net namespaces --disks 2");
     let status = labs.status("lab").nodes.swap_remove(0).status.unwrap();
     let regions: Vec<_> = status.regions.iter().map(|region| &*region.name).collect();
@@ -121,8 +124,9 @@ fn faults_can_be_injected_and_healed() {
 }
 
 #[test]
+#[needs(Fuse, Namespaces)]
 fn a_partial_heal_ends_a_partition_and_records_the_rest() {
-    let Some(labs) = Labs::with_namespaces(User::Current) else { return };
+    let labs = Labs::with_namespaces(User::Current);
     labs.ok("lab up --nodes 3 --mode user --net namespaces --die-with-parent");
 
     labs.ok("lab partition 3");

@@ -14,8 +14,9 @@ use crate::common::labs::Labs;
 use crate::common::{AS_NOBODY, User, fails, ok, program, until};
 
 #[test]
+#[needs(Fuse, Namespaces)]
 fn user_files_are_not_removed() {
-    let Some(labs) = Labs::of(User::Current) else { return };
+    let labs = Labs::of(User::Current);
     let create = |name: &str| {
         let path = labs.path("-lab").join(name);
         fs::create_dir_all(path.parent().unwrap()).unwrap();
@@ -67,7 +68,7 @@ fn user_files_are_not_removed() {
 #[test]
 #[ignore = "host tier: needs root, to switch to another user and to mount"]
 fn a_service_account_reaches_only_its_data() {
-    let Some(labs) = Labs::for_root("a service account in a lab") else { return };
+    let labs = Labs::for_root();
     // The lab is inside a directory with mode 0700, like /root. The user `nobody` must still reach
     // `$UO2CB_DATA`.
     labs.ok("lab up --mode user --nodes 1");
@@ -93,8 +94,9 @@ fn a_service_account_reaches_only_its_data() {
 }
 
 #[test]
+#[needs(Fuse, Namespaces)]
 fn a_lab_that_is_slow_to_start_is_not_killed_by_another() {
-    let Some(labs) = Labs::of(User::Current) else { return };
+    let labs = Labs::of(User::Current);
 
     // This mock supervisor locks the directory as the real one does, but never listens.
     fs::create_dir(labs.path("slow")).unwrap();

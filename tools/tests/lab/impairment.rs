@@ -3,7 +3,7 @@
 use std::process::Stdio;
 
 use crate::common::labs::Labs;
-use crate::common::{PYTHON, User, assert_contains_all, has_file, ok, stdout_lines};
+use crate::common::{PYTHON, User, assert_contains_all, ok, require_file, stdout_lines};
 
 const DATAGRAM_COUNT: usize = 1_000;
 
@@ -16,10 +16,8 @@ const SENDER: &str = include_str!("impairment_sender.py");
 #[test]
 #[ignore = "host tier: needs python3"]
 fn frames_are_lost_and_reordered() {
-    let Some(labs) = Labs::with_namespaces(User::Current) else { return };
-    if !has_file(PYTHON, "packet loss and latency") {
-        return;
-    }
+    let labs = Labs::with_namespaces(User::Current);
+    require_file(PYTHON);
 
     labs.ok("lab up --mode user --nodes 2 --net namespaces");
     let python = |node: u8, script: &str| {

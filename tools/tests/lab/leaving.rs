@@ -7,8 +7,9 @@ use crate::common::{TestEnv, User, ok, text};
 const CLUSTER: &str = "/sys/kernel/config/cluster/c";
 
 #[test]
+#[needs(Fuse, Namespaces)]
 fn a_node_without_the_region_is_no_witness() {
-    let Some(labs) = Labs::of(User::Current) else { return };
+    let labs = Labs::of(User::Current);
     labs.ok("lab up --nodes 2 --mode user");
     labs.sh(1, &format!("ln -s {CLUSTER}/node/n1 {CLUSTER}/node/n2 {CLUSTER}/heartbeat/R/"));
     labs.sh(2, &format!("rmdir {CLUSTER}/heartbeat/R"));
@@ -25,8 +26,9 @@ fn a_node_without_the_region_is_no_witness() {
 }
 
 #[test]
+#[needs(Fuse, Namespaces)]
 fn all_nodes_are_down_once_they_have_stopped_their_disk_heartbeats() {
-    let Some(labs) = Labs::of(User::Current) else { return };
+    let labs = Labs::of(User::Current);
     labs.up_fast("--nodes 2");
 
     labs.sh(2, &format!("rmdir {CLUSTER}/heartbeat/R"));
@@ -38,10 +40,14 @@ fn all_nodes_are_down_once_they_have_stopped_their_disk_heartbeats() {
 }
 
 #[test]
+#[needs(Fuse, Namespaces)]
 fn umount_all_removes_the_mounts_of_its_killed_lab() {
-    let Some(labs) = Labs::of(User::Current) else { return };
+    let labs = Labs::of(User::Current);
     labs.ok("lab --dir killed up --nodes 2 --mode user");
-    let processes = labs.processes("killed");
+    // A node that outlives its supervisor unmounts its trees.
+    let supervisor = labs.status("killed").pid as i32;
+    let mut processes = labs.processes("killed");
+    processes.sort_by_key(|pid| *pid == supervisor);
     for signal in [libc::SIGSTOP, libc::SIGKILL] {
         processes.iter().for_each(|pid| kill(*pid, signal));
     }

@@ -12,8 +12,9 @@ use crate::common::terminal::Terminal;
 use crate::common::{User, assert_contains_all, has_terminated, kill, text, until};
 
 #[test]
+#[needs(Fuse, Namespaces)]
 fn labs_run_in_parallel() {
-    let Some(labs) = Labs::of(User::Current) else { return };
+    let labs = Labs::of(User::Current);
     let start = |dir: &str| {
         let mut command = labs.command(&format!("lab --dir {dir} up --mode user"));
         command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap()
@@ -48,8 +49,9 @@ fn labs_run_in_parallel() {
 }
 
 #[test]
+#[needs(Fuse, Namespaces)]
 fn a_lab_dies_with_its_parent() {
-    let Some(labs) = Labs::of(User::Current) else { return };
+    let labs = Labs::of(User::Current);
     for start in ["UP --die-with-parent", "out=$(UP --die-with-parent 2>&1; :)", "UP --owner $$"] {
         let start = start.replace("UP", "\"$1\" lab up --mode user");
         labs.write("job", format!("{start} && \"$1\" lab run 1 -- true && kill -9 $$"));
@@ -68,8 +70,9 @@ fn a_lab_dies_with_its_parent() {
 
 /// Without its directory, a lab can no longer be reached.
 #[test]
+#[needs(Fuse, Namespaces)]
 fn lab_stops_when_its_directory_is_removed() {
-    let Some(labs) = Labs::of(User::Current) else { return };
+    let labs = Labs::of(User::Current);
     labs.ok("lab up --mode user --nodes 2");
     let supervisor = labs.supervisor_pid();
 
@@ -84,16 +87,18 @@ fn lab_stops_when_its_directory_is_removed() {
 }
 
 #[test]
+#[needs(Fuse, Namespaces)]
 fn a_lab_heartbeats_on_the_users_disk() {
-    let Some(labs) = Labs::with_namespaces(User::Current) else { return };
+    let labs = Labs::with_namespaces(User::Current);
     labs.ok("format shared");
     labs.ok(&format!("lab up --nodes 1 --disk shared {O2CB_TIMEOUTS}"));
     assert_contains_all(&labs.ok("dump shared --once"), &["\n1     written"]);
 }
 
 #[test]
+#[needs(Fuse, Namespaces)]
 fn the_directory_is_private_only_while_the_lab_runs() {
-    let Some(labs) = Labs::of(User::Current) else { return };
+    let labs = Labs::of(User::Current);
     // An interrupted `lab up` may leave `lab.json.new` behind. That file does not count as a lab.
     fs::create_dir_all(labs.path("begun")).unwrap();
     labs.write("begun/lab.json.new", "{");
@@ -118,8 +123,9 @@ fn the_directory_is_private_only_while_the_lab_runs() {
 }
 
 #[test]
+#[needs(Fuse, Namespaces, "/usr/bin/script")]
 fn slow_commands_show_progress_on_a_terminal() {
-    let Some(labs) = Labs::requiring("/usr/bin/script", "commands on a terminal") else { return };
+    let labs = Labs::requiring("/usr/bin/script");
     labs.ok("format shared");
     let program = labs.quoted_program();
     let node = format!("mount config --nodes n=127.0.0.1:{} --local n --region R=shared", reserve());
@@ -134,15 +140,17 @@ fn slow_commands_show_progress_on_a_terminal() {
 }
 
 #[test]
+#[needs(Fuse, Namespaces)]
 fn global_heartbeat_is_written_to_cluster_conf() {
-    let Some(labs) = Labs::of(User::Current) else { return };
+    let labs = Labs::of(User::Current);
     labs.ok(&format!("lab --dir global up --nodes 1 --fast-clock {O2CB_TIMEOUTS},mode=global"));
     assert_contains_all(&labs.read("global/cluster.conf"), &["heartbeat_mode = global"]);
 }
 
 #[test]
+#[needs(Fuse, Namespaces)]
 fn the_parents_of_the_directory_are_created_and_remain() {
-    let Some(labs) = Labs::of(User::Current) else { return };
+    let labs = Labs::of(User::Current);
 
     labs.ok("lab up --nodes 1 --mode user --die-with-parent --dir out/labs/one");
     labs.ok("lab down --dir out/labs/one");
@@ -151,7 +159,7 @@ fn the_parents_of_the_directory_are_created_and_remain() {
 }
 
 fn a_mount_point_without_a_visible_tree_is_read_only(user: User) {
-    let Some(labs) = Labs::with_namespaces(user) else { return };
+    let labs = Labs::with_namespaces(user);
     let mode = |path| fs::metadata(labs.path(path)).unwrap().permissions().mode() & 0o777;
 
     // Only root sees the trees of a lab with network namespaces.
@@ -169,4 +177,4 @@ fn a_mount_point_without_a_visible_tree_is_read_only(user: User) {
     labs.ok("lab start 1");
     labs.ok("status --mount lab/n1");
 }
-crate::common::for_each_user!(a_mount_point_without_a_visible_tree_is_read_only);
+crate::common::for_each_user!(a_mount_point_without_a_visible_tree_is_read_only, needs(Fuse, Namespaces));

@@ -4,7 +4,9 @@ use std::fs;
 use std::process::Stdio;
 
 use crate::common::labs::Labs;
-use crate::common::{PYTHON, User, assert_contains_all, for_each_user, has_file, ok, stdout_lines, until};
+use crate::common::{
+    PYTHON, User, assert_contains_all, for_each_user, ok, require_file, stdout_lines, until,
+};
 
 /// Finds the local address through the default route, as many cluster programs do, and checks that the
 /// outside is unreachable. Then sends an unfragmented jumbo datagram to the other node, and a frame tagged
@@ -14,10 +16,8 @@ const SENDER: &str = include_str!("network_interfaces_sender.py");
 const RECEIVER: &str = include_str!("network_interfaces_receiver.py");
 
 fn interface_behaves_like_a_real_one(user: User) {
-    let Some(labs) = Labs::with_namespaces(user) else { return };
-    if !has_file(PYTHON, "network interfaces") {
-        return;
-    }
+    let labs = Labs::with_namespaces(user);
+    require_file(PYTHON);
 
     labs.ok("lab up --mode user --nodes 2 --net namespaces");
     let interface = labs.ok("lab run 1 -- ip address show dev eth0");
@@ -53,7 +53,7 @@ for_each_user!(interface_behaves_like_a_real_one, ignore = "host tier: needs ipr
 #[test]
 #[ignore = "host tier: needs iproute2"]
 fn arp_entries_do_not_count_against_the_limit_of_the_host() {
-    let Some(labs) = Labs::with_namespaces(User::Current) else { return };
+    let labs = Labs::with_namespaces(User::Current);
     labs.up_fast("--net namespaces");
     labs.ok("lab kill 2");
     labs.ok("lab wait down n2");
@@ -79,10 +79,8 @@ fn has_address(labs: &Labs, node: u8) -> bool {
 #[ignore = "host tier: needs iproute2 and keepalived"]
 fn keepalived_takes_over() {
     const KEEPALIVED: &str = "/usr/sbin/keepalived";
-    let Some(labs) = Labs::with_namespaces(User::Current) else { return };
-    if !has_file(KEEPALIVED, "keepalived") {
-        return;
-    }
+    let labs = Labs::with_namespaces(User::Current);
+    require_file(KEEPALIVED);
 
     labs.ok("lab up --mode user --nodes 3 --net namespaces");
 

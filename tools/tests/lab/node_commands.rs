@@ -11,7 +11,7 @@ use crate::common::{User, assert_contains_all, for_each_user, kill, ok, processe
 
 /// Acts as the agent of a cluster stack.
 fn links_control_membership(user: User) {
-    let Some(labs) = Labs::of(user) else { return };
+    let labs = Labs::of(user);
     labs.ok("lab up --mode user");
     for node in 1..=3 {
         labs.sh(node, "for n in 1 2 3; do ln -s $PWD/node/n$n heartbeat/R/n$n; done");
@@ -44,7 +44,7 @@ fn links_control_membership(user: User) {
     assert!(plain.contains(&format!("UO2CB_MOUNT={}", labs.path("lab/n2").display())), "{plain}");
     labs.ok("lab down");
 }
-for_each_user!(links_control_membership);
+for_each_user!(links_control_membership, needs(Fuse, Namespaces));
 
 /// Finds the process that kills `command` of `lab run --no-sandbox` when its node exits.
 fn find_watcher(command: u32) -> i32 {
@@ -62,8 +62,9 @@ fn is_cat_running(labs: &Labs) -> bool {
 
 /// A command must die with its node even if the process that watches the node for it cannot act.
 #[test]
+#[needs(Fuse, Namespaces)]
 fn commands_are_killed_with_their_node() {
-    let Some(labs) = Labs::of(User::Current) else { return };
+    let labs = Labs::of(User::Current);
     labs.ok("lab up --mode user --nodes 2");
 
     for args in ["lab run 1 -- cat", "lab run 1 --no-sandbox -- /bin/cat"] {
@@ -116,8 +117,9 @@ fn assert_etc_default_is_a_copy(labs: &Labs) {
 }
 
 #[test]
+#[needs(Fuse, Namespaces)]
 fn commands_on_a_node_share_its_state() {
-    let Some(labs) = Labs::of(User::Current) else { return };
+    let labs = Labs::of(User::Current);
     // An ordinary user's node has an IPC namespace only if the lab runs in a user namespace, as it does with
     // `--net`.
     let net = if User::Current.is_root() { "" } else { "--net namespaces" };

@@ -25,8 +25,9 @@ fn link(labs: &Labs, node: u8, links: &str) {
 }
 
 #[test]
+#[needs(Fuse, Namespaces)]
 fn rules_and_waits_ignore_numbers_and_symlink_names() {
-    let Some(labs) = Labs::with_namespaces(User::Current) else { return };
+    let labs = Labs::with_namespaces(User::Current);
     labs.ok("lab up --mode user --net namespaces");
     register(&labs, 1, "n1", "n1:0 n2:1 n3:2 spare:3");
     register(&labs, 2, "n2", "n1:3 n2:2 n3:1");
@@ -53,8 +54,9 @@ fn rules_and_waits_ignore_numbers_and_symlink_names() {
 }
 
 #[test]
+#[needs(Fuse, Namespaces)]
 fn a_node_under_another_name_is_inconclusive() {
-    let Some(labs) = Labs::with_namespaces(User::Current) else { return };
+    let labs = Labs::with_namespaces(User::Current);
     labs.ok("lab up --nodes 2 --mode user --net namespaces");
     register(&labs, 2, "beta", "n1:1 beta:2");
     link(&labs, 1, "n1:n1");

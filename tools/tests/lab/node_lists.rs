@@ -4,8 +4,9 @@ use crate::common::labs::Labs;
 use crate::common::{User, assert_contains_all};
 
 #[test]
+#[needs(Fuse, Namespaces)]
 fn network_faults_accept_groups() {
-    let Some(labs) = Labs::with_namespaces(User::Current) else { return };
+    let labs = Labs::with_namespaces(User::Current);
     labs.ok("lab up --nodes 4 --mode user --net namespaces");
     let partitioned =
         || -> Vec<_> { labs.status("lab").cut.into_iter().filter(|(from, to)| from < to).collect() };
@@ -29,8 +30,9 @@ fn network_faults_accept_groups() {
 }
 
 #[test]
+#[needs(Fuse, Namespaces)]
 fn node_commands_accept_lists_and_all() {
-    let Some(labs) = Labs::of(User::Current) else { return };
+    let labs = Labs::of(User::Current);
     labs.up_fast("--nodes 4");
     let states = || -> Vec<_> { (1..=4).map(|num| labs.node(num).0).collect() };
     labs.ok("lab wait up all R --on all");
@@ -52,8 +54,9 @@ fn node_commands_accept_lists_and_all() {
 }
 
 #[test]
+#[needs(Fuse, Namespaces)]
 fn a_duration_without_a_unit_warns_once() {
-    let Some(labs) = Labs::with_namespaces(User::Current) else { return };
+    let labs = Labs::with_namespaces(User::Current);
     labs.ok("lab up --mode user --net namespaces");
     let warning = "uo2cb: warning: the duration 100 has no unit and means seconds; write 100s or 100ms\n";
 
@@ -69,8 +72,9 @@ fn a_duration_without_a_unit_warns_once() {
 }
 
 #[test]
+#[needs(Fuse, Namespaces)]
 fn common_mistakes_get_a_remedy() {
-    let Some(labs) = Labs::of(User::Current) else { return };
+    let labs = Labs::of(User::Current);
     labs.write("my-stack", "#!/bin/sh\n");
 
     for (line, remedy) in [

@@ -16,8 +16,9 @@ use crate::common::{
 /// The watcher is the process that kills the command when the node stops. The supervisor starts it from its own
 /// executable.
 #[test]
+#[needs(Fuse, Namespaces)]
 fn command_does_not_start_without_its_watcher() {
-    let Some(labs) = Labs::of(User::Current) else { return };
+    let labs = Labs::of(User::Current);
     let copy = labs.path("copy");
     create_executable::copy(&labs.program(), &copy);
     ok(labs.external(&copy).args("lab up --mode user --nodes 1".split(' ')));
@@ -29,9 +30,10 @@ fn command_does_not_start_without_its_watcher() {
 
 /// The supervisor cannot kill the commands if it is killed itself.
 #[test]
+#[needs(Fuse, Namespaces)]
 fn a_sandboxed_command_does_not_outlive_the_supervisor() {
     for fallback in ["never", "force"] {
-        let Some(labs) = Labs::with_namespaces(User::Current) else { return };
+        let labs = Labs::with_namespaces(User::Current);
         let started = MarkedProcesses::new(&labs);
         ok(labs.command("lab up --mode user --nodes 1").env("UO2CB_FALLBACK", fallback));
         let mut daemon = labs.command("lab run 1 --shared-namespaces -- setsid --fork sleep 600");
@@ -50,8 +52,9 @@ fn a_sandboxed_command_does_not_outlive_the_supervisor() {
 /// Killing a node also kills the children of its commands, even if the node is paused. A killed node or
 /// supervisor leaves only files behind, which `lab down` or the next `lab up` removes.
 #[test]
+#[needs(Fuse, Namespaces)]
 fn no_process_outlives_its_node_or_supervisor() {
-    let Some(labs) = Labs::of(User::Current) else { return };
+    let labs = Labs::of(User::Current);
     for (paused, kill_supervisor) in [(false, false), (true, false), (false, true), (true, true)] {
         labs.ok("lab up --mode user --nodes 2");
         assert_eq!(labs.processes("lab").len(), 3);
@@ -93,7 +96,7 @@ fn no_process_outlives_its_node_or_supervisor() {
 #[test]
 #[ignore = "host tier: slow, and depends on the user"]
 fn starting_command_fails_if_its_node_is_killed() {
-    let Some(labs) = Labs::of(User::Current) else { return };
+    let labs = Labs::of(User::Current);
     labs.ok("lab up --mode user --nodes 1");
 
     for _ in 0..10 {
@@ -118,8 +121,9 @@ fn starting_command_fails_if_its_node_is_killed() {
 /// A dead node can leave a stale mount behind, because the supervisor's unmount can time out on an overloaded
 /// host.
 #[test]
+#[needs(Fuse, Namespaces)]
 fn a_node_starts_on_top_of_a_stale_mount() {
-    let Some(labs) = Labs::of(User::Current) else { return };
+    let labs = Labs::of(User::Current);
     labs.ok("lab up --mode user --nodes 1");
     labs.ok("lab kill 1");
     labs.ok("mount lab/n1");
@@ -130,8 +134,9 @@ fn a_node_starts_on_top_of_a_stale_mount() {
 }
 
 #[test]
+#[needs(Fuse, Namespaces)]
 fn commands_accept_lists_of_nodes() {
-    let Some(labs) = Labs::of(User::Current) else { return };
+    let labs = Labs::of(User::Current);
     labs.ok("lab up --mode user --nodes 3");
     let states = || [1, 2, 3].map(|num| labs.node(num).0);
 
@@ -163,8 +168,9 @@ fn commands_accept_lists_of_nodes() {
 
 /// A real power switch also completes a request after the requesting node has died.
 #[test]
+#[needs(Fuse, Namespaces)]
 fn delayed_kill_outlives_the_requesting_node() {
-    let Some(labs) = Labs::of(User::Current) else { return };
+    let labs = Labs::of(User::Current);
     labs.ok("lab up --nodes 3 --mode user");
 
     let mut fence = labs.command("lab run 1 -- uo2cb lab kill --after 2s 2").spawn().unwrap();

@@ -5,8 +5,9 @@ use crate::common::labs::Labs;
 use crate::common::{User, assert_contains_all, ok, until};
 
 #[test]
+#[needs(Fuse, Namespaces)]
 fn paused_observer_reports_a_gap_and_resumes_checking() {
-    let Some(labs) = Labs::of(User::Current) else { return };
+    let labs = Labs::of(User::Current);
     ok(labs.command("lab up --nodes 2 --mode user").env("UO2CB_CONSUMER_TIMEOUT", "20s"));
     let link = |on: u8, of: u8| labs.sh(on, &format!("ln -s $PWD/node/n{of} heartbeat/R/n{of}"));
     link(1, 1);

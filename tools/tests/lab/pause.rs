@@ -6,11 +6,12 @@ use uo2cb_sys::procfs::state_and_parent;
 use uo2cb_test_support::poll::until_some;
 
 use crate::common::labs::Labs;
-use crate::common::{PYTHON, User, has_file, until};
+use crate::common::{PYTHON, User, require_file, until};
 
 #[test]
+#[needs(Fuse, Namespaces)]
 fn pausing_a_node_pauses_its_commands() {
-    let Some(labs) = Labs::of(User::Current) else { return };
+    let labs = Labs::of(User::Current);
     labs.ok("lab up --mode user --nodes 2");
 
     let size = |name: &str| labs.read_or_empty(name).len();
@@ -50,10 +51,8 @@ fn pausing_a_node_pauses_its_commands() {
 #[test]
 #[ignore = "host tier: needs python3"]
 fn a_pause_stops_all_threads_while_one_waits_for_the_tree() {
-    let Some(labs) = Labs::with_namespaces(User::Current) else { return };
-    if !has_file(PYTHON, "threads") {
-        return;
-    }
+    let labs = Labs::with_namespaces(User::Current);
+    require_file(PYTHON);
 
     let program = r#"
 import os, threading, time

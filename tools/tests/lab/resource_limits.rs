@@ -5,7 +5,7 @@ use uo2cb_test_support::port::reserve;
 use uo2cb_test_support::restriction::deny_calls;
 
 use crate::common::labs::Labs;
-use crate::common::{User, expect_error, for_each_user, has_file, text};
+use crate::common::{User, expect_error, for_each_user, require_file, text};
 
 #[track_caller]
 fn assert_host_is_not_blamed(stderr: &str) {
@@ -36,8 +36,9 @@ fn assert_start_result_is_accurate(labs: &Labs, start: &str, query: &str, stop: 
 }
 
 #[test]
+#[needs(Fuse, Namespaces)]
 fn mount_succeeds_only_with_enough_descriptors() {
-    let Some(labs) = Labs::of(User::Current) else { return };
+    let labs = Labs::of(User::Current);
     let port = reserve();
     let cluster = format!("--heartbeat-mode user --nodes n1=127.0.0.1:{port} --local n1 --region R");
     assert_start_result_is_accurate(&labs, &format!("mount config {cluster}"), "status", "umount config");
@@ -46,12 +47,12 @@ fn mount_succeeds_only_with_enough_descriptors() {
 #[test]
 #[ignore = "host tier: takes a minute"]
 fn lab_up_succeeds_only_with_enough_descriptors() {
-    let Some(labs) = Labs::of(User::Current) else { return };
+    let labs = Labs::of(User::Current);
     assert_start_result_is_accurate(&labs, "lab up --mode user --nodes 6", "lab status", "lab down");
 }
 
 fn run_without_descriptors_does_not_blame_the_host(user: User) {
-    let Some(labs) = Labs::with_namespaces(user) else { return };
+    let labs = Labs::with_namespaces(user);
 
     for files in 4..12 {
         let mut run = labs.external("env");
@@ -62,11 +63,12 @@ fn run_without_descriptors_does_not_blame_the_host(user: User) {
         assert_host_is_not_blamed(&text(&output.stderr));
     }
 }
-for_each_user!(run_without_descriptors_does_not_blame_the_host);
+for_each_user!(run_without_descriptors_does_not_blame_the_host, needs(Fuse, Namespaces));
 
 #[test]
+#[needs(Fuse, Namespaces)]
 fn run_without_memory_for_namespaces_does_not_blame_the_host() {
-    let Some(labs) = Labs::with_namespaces(User::Current) else { return };
+    let labs = Labs::with_namespaces(User::Current);
     let mut run = labs.command("run -- true");
     deny_calls(&mut run, [libc::SYS_unshare], libc::ENOMEM);
 
@@ -76,10 +78,8 @@ fn run_without_memory_for_namespaces_does_not_blame_the_host() {
 #[test]
 #[ignore = "host tier: needs strace"]
 fn a_shortage_is_not_reported_as_missing_fuse() {
-    let Some(labs) = Labs::with_namespaces(User::Current) else { return };
-    if !has_file("/usr/bin/strace", "a failing open(2) of /dev/fuse") {
-        return;
-    }
+    let labs = Labs::with_namespaces(User::Current);
+    require_file("/usr/bin/strace");
 
     for (errno, reason) in [
         ("EMFILE", "Too many open files"),

@@ -18,7 +18,7 @@ echo $! >/run/daemon.pid
 const TOOL: &str = "echo >/run/ask; cat /run/answer";
 
 fn daemons_are_found_by_later_commands(user: User) {
-    let Some(labs) = Labs::of(user) else { return };
+    let labs = Labs::of(user);
     labs.ok("lab up --mode user --nodes 2");
     let shell = |script: &str| {
         let mut command = labs.command("lab run 1 --shared-namespaces -- sh -c");
@@ -60,11 +60,12 @@ fn daemons_are_found_by_later_commands(user: User) {
     labs.ok("lab start 1");
     assert!(!sees_pid_file("1 --shared-namespaces"));
 }
-for_each_user!(daemons_are_found_by_later_commands);
+for_each_user!(daemons_are_found_by_later_commands, needs(Fuse, Namespaces));
 
 #[test]
+#[needs(Fuse, Namespaces)]
 fn node_names_resolve_to_their_addresses() {
-    let Some(labs) = Labs::of(User::Current) else { return };
+    let labs = Labs::of(User::Current);
     labs.ok("lab up --mode user --nodes 2");
     let address = &labs.status("lab").nodes[1].lab.address;
 
@@ -75,8 +76,9 @@ fn node_names_resolve_to_their_addresses() {
 
 /// The first `--shared-namespaces` command starts a process that lives as long as the node.
 #[test]
+#[needs(Fuse, Namespaces)]
 fn background_processes_release_the_descriptors_of_the_caller() {
-    let Some(labs) = Labs::of(User::Current) else { return };
+    let labs = Labs::of(User::Current);
     for command in [
         "lab up --mode user --nodes 2",
         "lab run 1 --shared-namespaces -- true",

@@ -9,9 +9,9 @@ fn start_lab(labs: &Labs, service: &str) {
     ok(labs.command("lab up --nodes 2 --mode user --net namespaces --service").arg(service));
 }
 
-for_each_user!(the_service_has_a_host_of_its_own);
+for_each_user!(the_service_has_a_host_of_its_own, needs(Fuse, Namespaces));
 fn the_service_has_a_host_of_its_own(user: User) {
-    let Some(labs) = Labs::with_namespaces(user) else { return };
+    let labs = Labs::with_namespaces(user);
     let service =
         "echo kept >$UO2CB_DATA/file; touch /run/private; [ -d /sys/kernel/config/cluster ] || echo no tree
         getent hosts n2 $(uname -n); echo ready; exec sleep infinity";
@@ -29,8 +29,9 @@ fn the_service_has_a_host_of_its_own(user: User) {
 }
 
 #[test]
+#[needs(Fuse, Namespaces)]
 fn only_network_faults_accept_the_name_of_the_service() {
-    let Some(labs) = Labs::with_namespaces(User::Current) else { return };
+    let labs = Labs::with_namespaces(User::Current);
     start_lab(&labs, "exec sleep infinity");
 
     for (arguments, cut) in [
@@ -46,8 +47,9 @@ fn only_network_faults_accept_the_name_of_the_service() {
 }
 
 #[test]
+#[needs(Fuse, Namespaces)]
 fn the_exit_of_the_service_is_inconclusive() {
-    let Some(labs) = Labs::with_namespaces(User::Current) else { return };
+    let labs = Labs::with_namespaces(User::Current);
     let service = "echo no such database; exit 7";
     let options = "--nodes 1 --mode user --net namespaces";
     let lab = Lab::builder().program(program()).dir(labs.path("lab")).service(service).up(options).unwrap();

@@ -6,11 +6,11 @@ use std::process::{Child, Stdio};
 use crate::common::labs::Labs;
 use crate::common::{User, assert_contains_all, kill, processes, text, until, wait_for_exit};
 
-fn two_nodes() -> Option<Labs> {
+fn two_nodes() -> Labs {
     processes::restore_signals_in_children();
-    let labs = Labs::of(User::Current)?;
+    let labs = Labs::of(User::Current);
     labs.ok("lab up --mode user --nodes 2");
-    Some(labs)
+    labs
 }
 
 /// Starts a shell script on both nodes, and waits until it has called `ready` on each.
@@ -24,8 +24,9 @@ fn start(labs: &Labs, options: &str, script: &str) -> Child {
 }
 
 #[test]
+#[needs(Fuse, Namespaces)]
 fn a_closed_pipe_ends_the_commands() {
-    let Some(labs) = two_nodes() else { return };
+    let labs = two_nodes();
     for options in ["", "--shared-namespaces", "--no-sandbox"] {
         let mut run = start(&labs, options, "ready; exec yes");
         drop(run.stdout.take());
@@ -34,8 +35,9 @@ fn a_closed_pipe_ends_the_commands() {
 }
 
 #[test]
+#[needs(Fuse, Namespaces)]
 fn the_commands_can_handle_a_signal() {
-    let Some(labs) = two_nodes() else { return };
+    let labs = two_nodes();
     let script = "trap 'sleep 0.1; echo cleaned up; exit 7' TERM INT HUP; ready; while :; do sleep 0.1; done";
 
     for (options, signal) in
@@ -51,8 +53,9 @@ fn the_commands_can_handle_a_signal() {
 }
 
 #[test]
+#[needs(Fuse, Namespaces)]
 fn a_signal_ends_the_run_although_a_background_process_holds_the_output() {
-    let Some(labs) = two_nodes() else { return };
+    let labs = two_nodes();
     let mut run = start(&labs, "--shared-namespaces", "sleep 1000 & ready; wait");
     kill(run.id() as i32, libc::SIGTERM);
     assert_eq!(wait_for_exit(&mut run).signal(), Some(libc::SIGTERM));

@@ -10,10 +10,10 @@ use uo2cb_node::device::ocfs2::{Superblock, Users, superblock};
 use uo2cb_test_support::port::reserve;
 
 use crate::common::labs::{Labs, O2CB_TIMEOUTS};
-use crate::common::{User, assert_contains_all, fails, kill_and_wait, ok, program, skip, text};
+use crate::common::{User, assert_contains_all, fails, kill_and_wait, ok, program, text};
 
-fn create_volume(labs: &Labs, name: &str, options: &str) -> bool {
-    labs.create_file_system(name, &format!("mkfs.ocfs2 -q -x -F -J size=4M {options}"))
+fn create_volume(labs: &Labs, name: &str, options: &str) {
+    labs.create_file_system(name, &format!("mkfs.ocfs2 -q -x -F -J size=4M {options}"));
 }
 
 fn read_superblock(path: &Path) -> Superblock {
@@ -40,11 +40,9 @@ fn create_unusable_disks(labs: &Labs) {
 #[test]
 #[ignore = "host tier: needs ocfs2-tools"]
 fn unsuitable_volumes_are_rejected_by_their_superblock() {
-    let Some(labs) = Labs::of(User::Current) else { return };
+    let labs = Labs::of(User::Current);
     let at = |name: &str| labs.path(name);
-    if !create_volume(&labs, "plain", "-N 2 -L shop") {
-        return;
-    }
+    create_volume(&labs, "plain", "-N 2 -L shop");
 
     let plain = read_superblock(&at("plain"));
     assert_eq!(plain.label, "shop");
@@ -66,7 +64,7 @@ fn unsuitable_volumes_are_rejected_by_their_superblock() {
         ),
         ("other", "--cluster-stack=pcmk --cluster-name=hacluster", cluster("pcmk", "hacluster", false)),
     ] {
-        assert!(create_volume(&labs, name, options));
+        create_volume(&labs, name, options);
         assert_eq!(read_superblock(&at(name)).users, users, "{name}");
     }
     create_unusable_disks(&labs);
@@ -113,29 +111,25 @@ fn unsuitable_volumes_are_rejected_by_their_superblock() {
 #[test]
 #[ignore = "host tier: needs root, loop devices and e2fsprogs"]
 fn a_mounted_disk_is_refused() {
-    let Some(labs) = Labs::for_root("a disk that is mounted") else { return };
+    let labs = Labs::for_root();
     let mount = "mkdir m; mkfs.ext4 -q ext && mount -o loop ext m || exit 77; \"$0\" lab up --disk ext";
     File::create(labs.path("ext")).unwrap().set_len(8 << 20).unwrap();
 
     let mut unshare = labs.external("unshare");
     let output = unshare.args(["-m", "sh", "-c", mount]).arg(program()).output().unwrap();
 
-    let stderr = text(&output.stderr);
-    match output.status.code() {
-        Some(77) => skip(&format!("a disk that is mounted here: {stderr}")),
-        _ => assert_contains_all(&stderr, &["/m; run `umount /", "ext: loop"]),
-    }
+    assert_contains_all(&text(&output.stderr), &["/m; run `umount /", "ext: loop"]);
 }
 
 /// On Debian, an ordinary user's `PATH` does not include the sbin directories.
 #[test]
 #[ignore = "host tier: needs ocfs2-tools"]
 fn ocfs2_tools_are_found_outside_path() {
-    let Some(labs) = Labs::of(User::Current) else { return };
-    if create_volume(&labs, "plain", "") {
-        let mut up = labs.command("lab up --vm --volume --kernel-image /none --nodes 1");
-        fails(up.env("PATH", "/usr/local/bin:/usr/bin:/bin"), 1, "no kernel found in /none");
-    }
+    let labs = Labs::of(User::Current);
+    create_volume(&labs, "plain", "");
+
+    let mut up = labs.command("lab up --vm --volume --kernel-image /none --nodes 1");
+    fails(up.env("PATH", "/usr/local/bin:/usr/bin:/bin"), 1, "no kernel found in /none");
 }
 
 fn mount_command(labs: &Labs, dir: &str, nodes: &str, local: &str) -> Command {
@@ -152,8 +146,9 @@ fn two_clusters() -> (String, String) {
 
 /// A second cluster must not write to the slot of a healthy node, because the healthy node would self-fence.
 #[test]
+#[needs(Fuse, Namespaces)]
 fn second_cluster_on_a_disk_is_rejected() {
-    let Some(labs) = Labs::of(User::Current) else { return };
+    let labs = Labs::of(User::Current);
     labs.ok("format disk");
     let (nodes, others) = two_clusters();
     let up = |dir: &str, local: &str| {
@@ -188,8 +183,9 @@ fn second_cluster_on_a_disk_is_rejected() {
 }
 
 #[test]
+#[needs(Fuse, Namespaces)]
 fn one_of_two_nodes_that_start_in_the_same_slot_is_refused() {
-    let Some(labs) = Labs::of(User::Current) else { return };
+    let labs = Labs::of(User::Current);
     let (nodes, others) = two_clusters();
     labs.ok("format new");
     let start = |dir: &str, nodes: &str, local: &str| {
@@ -215,8 +211,9 @@ fn one_of_two_nodes_that_start_in_the_same_slot_is_refused() {
 
 /// Simulates two CI jobs that use the same disk file.
 #[test]
+#[needs(Fuse, Namespaces)]
 fn second_lab_on_a_disk_is_rejected() {
-    let Some(labs) = Labs::of(User::Current) else { return };
+    let labs = Labs::of(User::Current);
     labs.ok("format disk");
     labs.ok(&format!("lab --dir one up --nodes 1 --disk disk {O2CB_TIMEOUTS}"));
 
@@ -234,8 +231,9 @@ fn second_lab_on_a_disk_is_rejected() {
 }
 
 #[test]
+#[needs(Fuse, Namespaces)]
 fn the_timeline_does_not_overwrite_a_disk_of_the_lab() {
-    let Some(labs) = Labs::of(User::Current) else { return };
+    let labs = Labs::of(User::Current);
     labs.ok("format disk");
     labs.ok(&format!("lab up --nodes 1 --disk disk {O2CB_TIMEOUTS}"));
     let refusal = "--timeline would write to the input ";
@@ -255,7 +253,7 @@ fn the_timeline_does_not_overwrite_a_disk_of_the_lab() {
 #[test]
 #[ignore = "vm tier: needs QEMU"]
 fn lab_and_qemu_exclude_each_other_from_a_disk() {
-    let Some(labs) = Labs::of(User::Current) else { return };
+    let labs = Labs::of(User::Current);
     labs.ok("format disk");
     let guest = || {
         let mut qemu = labs.external("qemu-system-x86_64");
@@ -265,9 +263,7 @@ fn lab_and_qemu_exclude_each_other_from_a_disk() {
     };
 
     let started = guest().args(["-qmp", "stdio"]).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn();
-    let Ok(mut running) = started else {
-        return skip("disks of guests: there is no qemu-system-x86_64");
-    };
+    let mut running = started.expect("this test needs qemu-system-x86_64");
 
     // Wait for a QMP reply, which QEMU sends only after it has taken all its locks on the disk. Waiting for
     // the first lock is not enough, because the lock for write access comes later.

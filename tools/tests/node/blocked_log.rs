@@ -6,8 +6,9 @@ use crate::common::small_pipe::{CALLS, small_pipe};
 use crate::common::{Daemon, TestEnv};
 
 #[test]
+#[needs(Fuse)]
 fn mount_stops_despite_a_blocked_log_and_counts_the_dropped_lines() {
-    let Some(env) = TestEnv::mountable() else { return };
+    let env = TestEnv::mountable();
     let (reader, writer) = small_pipe();
     let mut daemon = Daemon::spawn(env, "--trace", |command| _ = command.stderr(writer));
     daemon.wait_until_ready();

@@ -11,12 +11,13 @@ use uo2cb::protocol::{CallFaults, LogLine};
 use uo2cb::{CallFault, Node};
 
 use crate::common::labs::Labs;
-use crate::common::{TestEnv, User, assert_contains_all, can_mount, expect_exit, processes, until};
+use crate::common::{TestEnv, User, assert_contains_all, expect_exit, processes, require_fuse, until};
 
 #[test]
+#[needs(Fuse)]
 fn the_nth_matching_call_fails_and_changes_nothing() {
     let options = "--log log --log-format json --call-fault mkdir:node/*=ENOMEM@2 --call-fault rmdir:x=EIO";
-    let Some(env) = TestEnv::mountable() else { return };
+    let env = TestEnv::mountable();
     env.ok(&format!("mount config {options}"));
     fs::create_dir(env.at("cluster/c")).unwrap();
 
@@ -45,8 +46,9 @@ fn the_nth_matching_call_fails_and_changes_nothing() {
 }
 
 #[test]
+#[needs(Fuse)]
 fn a_hung_call_ends_with_a_signal_or_with_its_rule() {
-    let Some(env) = TestEnv::mountable() else { return };
+    let env = TestEnv::mountable();
     env.mount();
     let hang = |effect: &str| {
         env.ok(&format!("call-fault mkdir:c={effect}"));
@@ -79,8 +81,9 @@ fn a_hung_call_ends_with_a_signal_or_with_its_rule() {
 }
 
 #[test]
+#[needs(Fuse, Namespaces)]
 fn bad_rules_are_rejected_and_unused_ones_are_reported() {
-    let Some(labs) = Labs::with_namespaces(User::Current) else { return };
+    let labs = Labs::with_namespaces(User::Current);
     labs.expect_error("run --call-fault mkdir:*=EWHAT -- true", 2, "unknown effect `EWHAT`");
 
     let mut run = labs.command("run --call-fault mkdir:*=EIO@2 -- mkdir /sys/kernel/config/cluster/c");
@@ -109,10 +112,9 @@ fn bad_rules_are_rejected_and_unused_ones_are_reported() {
 }
 
 #[test]
+#[needs(Fuse)]
 fn the_library_injects_faults_into_its_mount() {
-    if !can_mount() {
-        return;
-    }
+    require_fuse();
     let dir = tempfile::tempdir().unwrap();
     let rule: CallFault = "mkdir:cluster/*=EACCES".parse().unwrap();
     let node = Node::builder().mount(dir.path()).call_fault(rule).start().unwrap();
@@ -125,8 +127,9 @@ fn the_library_injects_faults_into_its_mount() {
 }
 
 #[test]
+#[needs(Fuse)]
 fn one_command_adds_all_of_its_long_rules_or_none() {
-    let Some(env) = TestEnv::mountable() else { return };
+    let env = TestEnv::mountable();
     env.mount();
     let rules = |count| (0..count).map(|number| format!("read:{number:0200}=EIO ")).collect::<String>();
     let rule_count =
@@ -141,8 +144,9 @@ fn one_command_adds_all_of_its_long_rules_or_none() {
 }
 
 #[test]
+#[needs(Fuse)]
 fn an_open_range_fails_all_later_calls() {
-    let Some(env) = TestEnv::mountable() else { return };
+    let env = TestEnv::mountable();
     env.ok("mount config --call-fault write:heartbeat_mode=EIO@2..");
     let write = || fs::write(env.at("cluster/heartbeat_mode"), "user");
 
@@ -152,8 +156,9 @@ fn an_open_range_fails_all_later_calls() {
 }
 
 #[test]
+#[needs(Fuse)]
 fn a_snapshot_escapes_the_names_in_entries_and_calls() {
-    let Some(env) = TestEnv::mountable() else { return };
+    let env = TestEnv::mountable();
     env.ok("mount config --heartbeat-mode user --call-fault rmdir:x=EIO");
     fs::create_dir(env.at("cluster/c")).unwrap();
     let names: [(&[u8], _); 4] =

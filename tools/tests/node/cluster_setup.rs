@@ -3,27 +3,23 @@
 use std::fs;
 use std::process::{Command, Stdio};
 
-use crate::common::{TestEnv, can_mount, expect_exit, fails, has_terminated, ok, skip, text, until};
+use crate::common::{TestEnv, expect_exit, fails, has_terminated, ok, require_fuse, text, until};
 use uo2cb::protocol::RegionPhase;
 use uo2cb::setup::{Cluster, Conf};
 use uo2cb_test_support::port::reserve;
 
-/// Returns `None` if o2cb(8) is not installed.
-fn o2cb(env: &TestEnv, arguments: &[&str]) -> Option<Command> {
+fn o2cb(env: &TestEnv, arguments: &[&str]) -> Command {
     let mut o2cb = env.external("o2cb");
     o2cb.args(["--config-file=cluster.conf"]).args(arguments).env("PATH", "/usr/sbin:/sbin:/usr/bin:/bin");
-    if o2cb.output().is_err() {
-        skip("cluster.conf as ocfs2-tools read it: there is no o2cb");
-        return None;
-    }
-    Some(o2cb)
+    o2cb.output().expect("this test needs o2cb");
+    o2cb
 }
 
 /// The region's geometry is read from its disk, which is a regular file.
 #[test]
 #[ignore = "host tier: needs root, to switch to another user"]
 fn unprivileged_mount_returns_when_its_region_is_steady() {
-    let Some(env) = TestEnv::for_nobody("a cluster in one command") else { return };
+    let env = TestEnv::for_nobody();
     env.ok("format shared --slots 9");
     let nodes = format!("n1:8=127.0.0.1:{}", reserve());
     env.ok(&format!("mount config --nodes {nodes} --local n1 --region R=shared"));
@@ -36,8 +32,9 @@ fn unprivileged_mount_returns_when_its_region_is_steady() {
 }
 
 #[test]
+#[needs(Fuse)]
 fn failed_setup_leaves_nothing_mounted() {
-    let Some(env) = TestEnv::mountable() else { return };
+    let env = TestEnv::mountable();
     env.write("bad.conf", "cluster:\n\tname = c\n\nnode:\n\tcluster = c\n");
     let n1 = format!("--nodes n1=127.0.0.1:{} --local", reserve());
     let no_address = "node n1 cannot listen: 192.0.2.1 is not an address of this host (EADDRNOTAVAIL)";
@@ -72,8 +69,9 @@ fn failed_setup_leaves_nothing_mounted() {
 
 /// `mount` is killed while it waits for the region to be steady.
 #[test]
+#[needs(Fuse)]
 fn aborted_start_leaves_nothing_mounted() {
-    let Some(env) = TestEnv::mountable() else { return };
+    let env = TestEnv::mountable();
     env.ok("format shared");
     let nodes = format!("n1=127.0.0.1:{}", reserve());
     let mount = format!("mount config --nodes {nodes} --local n1 --region R=shared");
@@ -86,8 +84,9 @@ fn aborted_start_leaves_nothing_mounted() {
 }
 
 #[test]
+#[needs(Fuse)]
 fn node_exits_with_its_parent() {
-    let Some(env) = TestEnv::mountable() else { return };
+    let env = TestEnv::mountable();
     for how in ["", "--foreground &"] {
         let mut shell = env.shell(&format!("\"$0\" mount config --die-with-parent {how}\ncat"));
         let mut shell =
@@ -181,7 +180,7 @@ fn normalize(output: &str) -> Vec<String> {
 #[ignore = "host tier: needs ocfs2-tools"]
 fn cluster_conf_is_parsed_as_by_ocfs2_tools() {
     let env = TestEnv::new();
-    let Some(mut o2cb) = o2cb(&env, &["list-cluster", "--oneline", "web"]) else { return };
+    let mut o2cb = o2cb(&env, &["list-cluster", "--oneline", "web"]);
     let warns = |conf: &Conf| conf.warnings.iter().any(|warning| warning.what.contains("would reject"));
     let files = edited_cluster_confs();
 
@@ -210,8 +209,9 @@ fn cluster_conf_is_parsed_as_by_ocfs2_tools() {
 /// The test passes cluster.conf through a pipe, which can be read only once. The content must still reach
 /// both the daemon and the sandbox's /etc.
 #[test]
+#[needs(Fuse)]
 fn warns_about_a_file_that_ocfs2_tools_would_reject() {
-    let Some(env) = TestEnv::mountable() else { return };
+    let env = TestEnv::mountable();
     let region = "77D95EF51C0149D2823674FCC162CF8B";
     let conf = format!(
         "cluster:\r\n\tname = web\r\n\theartbeat_mode = global\r\n\tnode_count = 1\r\n\r\n\
@@ -248,9 +248,7 @@ fn warns_about_a_file_that_ocfs2_tools_would_reject() {
 #[ignore = "host tier: needs ocfs2-tools"]
 fn local_node_is_chosen_as_by_ocfs2_tools() {
     let env = TestEnv::new();
-    if !can_mount() || o2cb(&env, &[]).is_none() {
-        return;
-    }
+    require_fuse();
     let show = "cat /sys/kernel/config/cluster/web/node/*/local";
     let register = format!("o2cb --config-file=$PWD/cluster.conf register-cluster web && {show}");
 
@@ -285,8 +283,9 @@ fn local_node_is_chosen_as_by_ocfs2_tools() {
 }
 
 #[test]
+#[needs(Fuse)]
 fn global_regions_start_in_the_order_of_the_cluster_conf() {
-    let Some(env) = TestEnv::mountable() else { return };
+    let env = TestEnv::mountable();
     let [first, second, unlisted] = ["2", "1", "3"].map(|digit| digit.repeat(32));
     let port = reserve();
 

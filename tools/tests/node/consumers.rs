@@ -18,8 +18,9 @@ use crate::common::{
 /// The consumers must have printed an event by the time `link` or `unlink` returns. The test therefore reads
 /// their output without polling.
 #[test]
+#[needs(Fuse)]
 fn consumers_print_each_event_once_before_the_call_returns() {
-    let Some(env) = TestEnv::mounted("") else { return };
+    let env = TestEnv::mounted("");
     let watch = env.subscribe("watch --json");
     let hold = env.subscribe("hold R --json --priority -3");
 
@@ -48,8 +49,9 @@ fn consumers_print_each_event_once_before_the_call_returns() {
 }
 
 #[test]
+#[needs(Fuse)]
 fn hold_pins_the_region_until_it_exits_or_is_killed() {
-    let Some(env) = TestEnv::mounted("") else { return };
+    let env = TestEnv::mounted("");
     env.link("n1");
     let region = env.at("cluster/c/heartbeat/R");
 
@@ -76,8 +78,9 @@ fn hold_pins_the_region_until_it_exits_or_is_killed() {
 }
 
 #[test]
+#[needs(Fuse)]
 fn stopped_watcher_delays_one_event_and_is_evicted() {
-    let Some(env) = TestEnv::mounted("--consumer-timeout 20s") else { return };
+    let env = TestEnv::mounted("--consumer-timeout 20s");
     let mut stopped = env.subscribe("watch --json");
     let other = env.subscribe("watch");
 
@@ -106,8 +109,9 @@ fn stopped_watcher_delays_one_event_and_is_evicted() {
 }
 
 #[test]
+#[needs(Fuse)]
 fn a_wrong_acknowledgement_is_reported_with_both_numbers() {
-    let Some(env) = TestEnv::mounted("--consumer-timeout 5s") else { return };
+    let env = TestEnv::mounted("--consumer-timeout 5s");
     let mut client = env.client();
     client.send(&json!({"request": "watch"})).unwrap();
     client.receive_line().unwrap();
@@ -135,8 +139,9 @@ fn a_wrong_acknowledgement_is_reported_with_both_numbers() {
 }
 
 #[test]
+#[needs(Fuse)]
 fn invalid_requests_do_not_disturb_the_node() {
-    let Some(env) = TestEnv::mountable() else { return };
+    let env = TestEnv::mountable();
     env.mount();
     let mut client = env.client();
     let mut stream = client.sender().unwrap();
@@ -186,8 +191,9 @@ fn invalid_requests_do_not_disturb_the_node() {
 }
 
 #[test]
+#[needs(Fuse)]
 fn nohup_keeps_a_hold() {
-    let Some(env) = TestEnv::mounted("") else { return };
+    let env = TestEnv::mounted("");
     let mut shell = env.shell("trap '' HUP; exec \"$0\" hold R");
     let mut hold = shell.stdout(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap();
     let mut lines = stdout_lines(&mut hold);
@@ -221,8 +227,9 @@ fn spawn_silent_client(env: &TestEnv, lines: &[&str]) -> Child {
 }
 
 #[test]
+#[needs(Fuse)]
 fn ephemeral_links_are_removed_with_their_client() {
-    let Some(env) = TestEnv::mounted("") else { return };
+    let env = TestEnv::mounted("");
     let hold = env.subscribe("hold R --json");
     let tie = |node| format!(r#"{{"request":"tie","link":"cluster/c/heartbeat/R/{node}"}}"#);
     env.link("n1");
@@ -263,8 +270,9 @@ fn ephemeral_links_are_removed_with_their_client() {
 }
 
 #[test]
+#[needs(Fuse)]
 fn tie_accepts_only_valid_link_paths() {
-    let Some(env) = TestEnv::mountable() else { return };
+    let env = TestEnv::mountable();
     env.mount();
     let mut client = env.client();
     let mut tie = |link: &str| send_request(&mut client, json!({"request": "tie", "link": link}));
@@ -319,8 +327,9 @@ fn tie_accepts_only_valid_link_paths() {
 }
 
 #[test]
+#[needs(Fuse)]
 fn a_client_stays_usable_at_its_limit_of_tied_links() {
-    let Some(env) = TestEnv::mounted("") else { return };
+    let env = TestEnv::mounted("");
     // The links of another client do not count towards the limit.
     let mut other = env.client();
     let response = send_request(&mut other, json!({"request": "tie", "link": "cluster/c/heartbeat/R/n2"}));
@@ -343,8 +352,9 @@ fn a_client_stays_usable_at_its_limit_of_tied_links() {
 }
 
 #[test]
+#[needs(Fuse)]
 fn tie_is_refused_with_the_disk_heartbeat() {
-    let Some(env) = TestEnv::mountable() else { return };
+    let env = TestEnv::mountable();
     env.ok("mount config");
     env.create_disk_region().unwrap();
     let mut client = env.client();
@@ -357,8 +367,9 @@ fn tie_is_refused_with_the_disk_heartbeat() {
 }
 
 #[test]
+#[needs(Fuse)]
 fn requests_are_carried_out_after_the_client_has_closed() {
-    let Some(env) = TestEnv::mounted("") else { return };
+    let env = TestEnv::mounted("");
     let daemon = env.pid();
     let request = |name, node| json!({"request": name, "link": format!("cluster/c/heartbeat/R/{node}")});
     let is_up = |node| env.at("cluster/c/heartbeat/R").join(node).is_symlink();
@@ -384,8 +395,9 @@ fn requests_are_carried_out_after_the_client_has_closed() {
 }
 
 #[test]
+#[needs(Fuse)]
 fn a_request_is_carried_out_although_many_clients_follow() {
-    let Some(env) = TestEnv::mounted("") else { return };
+    let env = TestEnv::mounted("");
     let daemon = env.pid();
     env.link("n1");
 

@@ -23,8 +23,9 @@ fn trigger_fence(env: &TestEnv, pid: i32) {
 }
 
 #[test]
+#[needs(Fuse)]
 fn each_tree_and_each_path_in_it_leads_to_the_reason() {
-    let Some(env) = TestEnv::mountable() else { return };
+    let env = TestEnv::mountable();
     env.create_dirs(&["sys"]);
     let pid = mount_with_failpoint(&env, "--sysfs sys");
     trigger_fence(&env, pid);
@@ -40,15 +41,10 @@ fn each_tree_and_each_path_in_it_leads_to_the_reason() {
 }
 
 #[test]
+#[needs(Fuse)]
 fn a_mount_that_the_fence_could_not_detach_leads_to_the_reason() {
-    let Some(env) = TestEnv::mountable() else { return };
+    let env = TestEnv::mountable();
     let pid = mount_with_failpoint(&env, "");
-    // The daemon could reuse the descriptor of a connection that it closes later.
-    let socket = env.socket().unwrap().display().to_string();
-    until("only the listening socket is open", || {
-        fs::read_to_string("/proc/net/unix").unwrap().lines().filter(|line| line.ends_with(&socket)).count()
-            <= 1
-    });
     exhaust_descriptors(pid);
     trigger_fence(&env, pid);
     assert!(env.has_mounts(), "the daemon has found a descriptor to detach its mount");
@@ -66,8 +62,9 @@ fn a_mount_that_the_fence_could_not_detach_leads_to_the_reason() {
 }
 
 #[test]
+#[needs(Fuse)]
 fn a_kill_is_not_attributed_to_an_earlier_fence() {
-    let Some(env) = TestEnv::mountable() else { return };
+    let env = TestEnv::mountable();
     env.create_dirs(&["sys"]);
     let pid = mount_with_failpoint(&env, "--sysfs sys");
     trigger_fence(&env, pid);
@@ -86,8 +83,9 @@ fn a_kill_is_not_attributed_to_an_earlier_fence() {
 }
 
 #[test]
+#[needs(Fuse)]
 fn the_kill_of_a_node_that_reuses_a_path_for_another_tree_is_no_fence() {
-    let Some(env) = TestEnv::mountable() else { return };
+    let env = TestEnv::mountable();
     env.create_dirs(&["sys", "second"]);
     let pid = mount_with_failpoint(&env, "--sysfs sys");
     trigger_fence(&env, pid);
@@ -103,8 +101,9 @@ fn the_kill_of_a_node_that_reuses_a_path_for_another_tree_is_no_fence() {
 }
 
 #[test]
+#[needs(Fuse)]
 fn a_kill_during_the_next_start_is_no_fence() {
-    let Some(env) = TestEnv::mountable() else { return };
+    let env = TestEnv::mountable();
     let pid = mount_with_failpoint(&env, "");
     trigger_fence(&env, pid);
     until("the tree is unmounted", || !env.has_mounts());
@@ -120,8 +119,9 @@ fn a_kill_during_the_next_start_is_no_fence() {
 }
 
 #[test]
+#[needs(Fuse, Namespaces)]
 fn the_mount_point_of_a_lab_node_leads_to_the_reason() {
-    let Some(labs) = Labs::of(User::Current) else { return };
+    let labs = Labs::of(User::Current);
     labs.up_fast("--nodes 2");
     labs.ok("lab disk-fault 2 eio");
     labs.ok("lab wait fenced n2");
@@ -135,8 +135,9 @@ fn the_mount_point_of_a_lab_node_leads_to_the_reason() {
 
 /// Across a PID namespace, the kernel does not tell a client the daemon's PID.
 #[test]
+#[needs(Fuse, Namespaces)]
 fn a_client_in_another_pid_namespace_finds_the_reason() {
-    let Some(labs) = Labs::with_namespaces(User::Current) else { return };
+    let labs = Labs::with_namespaces(User::Current);
     let pid = mount_with_failpoint(&labs, "");
     let mut watch = labs.external("unshare");
     watch.args(["--user", "--map-current-user", "--pid", "--fork"]).arg(labs.program_for_user_namespace());
@@ -149,8 +150,9 @@ fn a_client_in_another_pid_namespace_finds_the_reason() {
 }
 
 #[test]
+#[needs(Fuse)]
 fn a_healthy_node_is_not_blamed_for_another_record() {
-    let Some(env) = TestEnv::mountable() else { return };
+    let env = TestEnv::mountable();
     env.create_dirs(&["other"]);
     let fenced = mount_with_failpoint(&env, "");
     trigger_fence(&env, fenced);

@@ -9,13 +9,13 @@ use crate::common::TestEnv;
 const CALLS: usize = 300;
 
 /// Returns the JSON log of a node on which `calls` has run.
-fn log_of(calls: impl FnOnce(&TestEnv)) -> Option<String> {
-    let env = TestEnv::mountable()?;
+fn log_of(calls: impl FnOnce(&TestEnv)) -> String {
+    let env = TestEnv::mountable();
     env.ok("mount config --heartbeat-mode user --log log --log-format json");
     env.create_cluster();
     calls(&env);
     env.ok("umount config");
-    Some(env.read("log"))
+    env.read("log")
 }
 
 /// How many messages the lines with `part` stand for. A summary line stands for all that were suppressed.
@@ -29,6 +29,7 @@ fn total_messages(log: &str, part: &str) -> usize {
 }
 
 #[test]
+#[needs(Fuse)]
 fn retries_of_ln_are_explained_once() {
     let log = log_of(|env| {
         env.link("n2");
@@ -38,7 +39,6 @@ fn retries_of_ln_are_explained_once() {
             assert_eq!(error.kind(), ErrorKind::PermissionDenied);
         }
     });
-    let Some(log) = log else { return };
 
     // The line is written again only if this test was stalled between two attempts.
     let explained = log.lines().filter(|line| line.contains("`ln -sf` cannot replace")).count();
@@ -47,6 +47,7 @@ fn retries_of_ln_are_explained_once() {
 }
 
 #[test]
+#[needs(Fuse)]
 fn varying_calls_are_limited_and_no_event_is_lost() {
     let log = log_of(|env| {
         for call in 0..CALLS {
@@ -58,7 +59,6 @@ fn varying_calls_are_limited_and_no_event_is_lost() {
         fs::write(env.at("cluster/c/idle_timeout_ms"), "another-cause").unwrap_err();
         assert!(env.ok("status").contains(&format!("refused-{}", CALLS - 1)));
     });
-    let Some(log) = log else { return };
 
     let count = |part: &str| log.lines().filter(|line| line.contains(part)).count();
     assert_eq!(count(r#""about":"node""#), 2 * CALLS, "{log}");
@@ -70,8 +70,9 @@ fn varying_calls_are_limited_and_no_event_is_lost() {
 }
 
 #[test]
+#[needs(Fuse)]
 fn a_trace_has_every_rejected_call() {
-    let Some(env) = TestEnv::mountable() else { return };
+    let env = TestEnv::mountable();
     env.ok("mount config --heartbeat-mode user --log log --trace");
     env.create_cluster();
     env.link("n2");
@@ -92,8 +93,9 @@ fn a_trace_has_every_rejected_call() {
 }
 
 #[test]
+#[needs(Fuse)]
 fn text_log_limits_the_events_of_each_node() {
-    let Some(env) = TestEnv::mountable() else { return };
+    let env = TestEnv::mountable();
     env.ok("mount config --heartbeat-mode user --log log");
     env.create_cluster();
 
@@ -113,8 +115,9 @@ fn text_log_limits_the_events_of_each_node() {
 }
 
 #[test]
+#[needs(Fuse)]
 fn text_log_has_an_event_once_unless_the_mask_denies_it() {
-    let Some(env) = TestEnv::mountable() else { return };
+    let env = TestEnv::mountable();
     fs::create_dir_all(env.path("sys")).unwrap();
     env.ok("mount config --sysfs sys --heartbeat-mode user --log log");
     env.create_cluster();

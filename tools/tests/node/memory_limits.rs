@@ -4,7 +4,7 @@
 use std::fs;
 use std::thread;
 
-use crate::common::{TestEnv, can_mount, ok, send_request, skip, text};
+use crate::common::{TestEnv, ok, require_fuse, send_request, text};
 use crate::node::self_fencing::assert_unmounted;
 use serde_json::json;
 use uo2cb_test_support::port::reserve;
@@ -44,8 +44,9 @@ fn check_command_under_limits(step_kib: usize, count: usize) {
 }
 
 #[test]
+#[needs(Fuse)]
 fn mount_succeeds_only_with_enough_memory() {
-    let Some(env) = TestEnv::mountable() else { return };
+    let env = TestEnv::mountable();
     let mut served = 0;
     let mut refused = 0;
     let limit = |megabytes: u32| format!("ulimit -v {}; exec \"$0\"", megabytes << 10);
@@ -114,9 +115,7 @@ fn little_memory_is_locked() {
     const MAX_IDLE_KIB: u64 = 8 << 10;
     const MAX_CLIENTS_KIB: u64 = 6 << 10;
 
-    if !can_mount() {
-        return;
-    }
+    require_fuse();
     let hard = rustix::process::getrlimit(rustix::process::Resource::Memlock).maximum.unwrap_or(1 << 30);
     let wrappers = [String::new(), "prlimit --memlock=4096:".into(), format!("prlimit --memlock={hard}:")];
     let [default_limit, low_limit, high_limit] =
@@ -135,9 +134,7 @@ fn little_memory_is_locked() {
     drop(clients);
 
     println!("locked: {alone} kB with one disk, {with_clients} kB with 60 clients more");
-    if alone == 0 {
-        skip("locked memory: this system does not allow mlock(2)");
-    }
+    assert_ne!(alone, 0, "this test needs mlock(2)");
     assert!(alone <= MAX_IDLE_KIB, "{alone} kB");
     assert!(with_clients <= alone + MAX_CLIENTS_KIB, "{with_clients} kB");
 

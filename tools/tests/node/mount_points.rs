@@ -22,8 +22,7 @@ use uo2cb_test_support::restriction::Restriction;
 
 use crate::common::processes::KillOnDrop;
 use crate::common::{
-    TestEnv, assert_contains_all, fails, has_terminated, kill, kill_and_wait, ok, skip, text,
-    wait_for_termination,
+    TestEnv, assert_contains_all, fails, has_terminated, kill, kill_and_wait, ok, text, wait_for_termination,
 };
 
 const ATTEMPTS: usize = 150;
@@ -104,14 +103,14 @@ fn race_mount_against_swaps(env: &TestEnv) {
 #[test]
 #[ignore = "host tier: keeps a CPU busy"]
 fn symlink_swap_cannot_redirect_a_mount() {
-    let Some(env) = TestEnv::mountable() else { return };
+    let env = TestEnv::mountable();
     race_mount_against_swaps(&env);
 }
 
 #[test]
 #[ignore = "host tier: needs root, to switch to another user"]
 fn symlink_swap_cannot_redirect_a_mount_through_fusermount() {
-    let Some(env) = TestEnv::for_nobody("mounting on a directory that is swapped") else { return };
+    let env = TestEnv::for_nobody();
     race_mount_against_swaps(&env);
 }
 
@@ -119,7 +118,7 @@ fn symlink_swap_cannot_redirect_a_mount_through_fusermount() {
 #[test]
 #[ignore = "host tier: needs root"]
 fn a_link_of_another_user_is_not_followed() {
-    let Some(env) = TestEnv::for_root("symlinks of other users in a mount point's path") else { return };
+    let env = TestEnv::for_root();
     let link = env.path("link");
     symlink("config", &link).unwrap();
     env.ok("mount link");
@@ -135,7 +134,7 @@ fn a_link_of_another_user_is_not_followed() {
 #[test]
 #[ignore = "host tier: needs root"]
 fn mounts_on_a_read_only_file_system() {
-    let Some(env) = TestEnv::for_root("mounting on a read-only file system") else { return };
+    let env = TestEnv::for_root();
     let system = env.path("system");
     fs::create_dir(&system).unwrap();
     mount("none", &system, "tmpfs", MountFlags::empty(), None).unwrap();
@@ -153,8 +152,10 @@ fn mounts_on_a_read_only_file_system() {
 /// Once the user's inotify instances are used up, `mount` cannot watch the symlinks in the mount point's
 /// path. It then detects a change by comparing the symlinks before and after it resolves the path.
 #[test]
+#[needs(Fuse, Namespaces)]
 fn a_link_is_followed_without_inotify() {
-    let Some(env) = TestEnv::mountable() else { return };
+    crate::common::Need::Namespaces.require();
+    let env = TestEnv::mountable();
     symlink("config", env.path("link")).unwrap();
 
     let script = r#"echo 0 >/proc/sys/user/max_inotify_instances && "$0" mount link && "$0" umount link"#;
@@ -165,9 +166,6 @@ fn a_link_is_followed_without_inotify() {
     let output = command.output().unwrap();
 
     let stderr = text(&output.stderr);
-    if stderr.contains("unshare: ") {
-        return skip("mounting without inotify: there are no user namespaces");
-    }
     assert!(output.status.success(), "{stderr}");
 }
 
@@ -176,7 +174,7 @@ fn a_link_is_followed_without_inotify() {
 #[test]
 #[ignore = "host tier: needs root"]
 fn two_nodes_at_one_path_are_distinguished() {
-    let Some(env) = TestEnv::for_root("two nodes at one path") else { return };
+    let env = TestEnv::for_root();
     let under = env.mount();
 
     mount("none", &env.mount, "tmpfs", MountFlags::empty(), None).unwrap();
@@ -219,7 +217,7 @@ fn hold_mount_namespace(env: &TestEnv) -> Child {
 #[test]
 #[ignore = "host tier: needs root"]
 fn node_left_in_another_namespace_is_not_confused_with_its_successor() {
-    let Some(env) = TestEnv::for_root("a mount that remains in one namespace") else { return };
+    let env = TestEnv::for_root();
     let first = env.mount();
     let mut holder = hold_mount_namespace(&env);
 
@@ -246,7 +244,7 @@ fn node_left_in_another_namespace_is_not_confused_with_its_successor() {
 #[test]
 #[ignore = "host tier: needs root"]
 fn stopping_node_unmounts_only_its_own_mount() {
-    let Some(env) = TestEnv::for_root("a node that unmounts only its own mount") else { return };
+    let env = TestEnv::for_root();
     let deep = env.path("deep");
     let renamed = env.path("renamed");
     fs::create_dir_all(deep.join("config")).unwrap();
@@ -266,8 +264,9 @@ fn stopping_node_unmounts_only_its_own_mount() {
 }
 
 #[test]
+#[needs(Fuse)]
 fn paths_and_the_current_directory_choose_the_node() {
-    let Some(env) = TestEnv::mounted("") else { return };
+    let env = TestEnv::mounted("");
     let pid = env.pid();
     let [other] = env.mount_at(["other"]);
 
@@ -298,8 +297,9 @@ fn paths_and_the_current_directory_choose_the_node() {
 /// A mount on a shell's current directory does not change `.`, which still refers to the directory
 /// underneath. Commands must therefore turn `.` into a path and look that path up again.
 #[test]
+#[needs(Fuse)]
 fn mounts_on_the_current_directory() {
-    let Some(env) = TestEnv::mountable() else { return };
+    let env = TestEnv::mountable();
     for path in [".", "./", "/proc/self/cwd", "../config/."] {
         // Open the directory before it is covered. The descriptor's link in /proc keeps referring to the
         // covered directory.
@@ -333,8 +333,9 @@ fn mounts_on_the_current_directory() {
 
 /// Different names must stay distinct even if their lossy UTF-8 forms are equal.
 #[test]
+#[needs(Fuse)]
 fn mount_points_may_have_any_name() {
-    let Some(env) = TestEnv::mountable() else { return };
+    let env = TestEnv::mountable();
     let names: [&[u8]; 10] = [
         b"a\xff",
         b"a\xfe",
@@ -378,8 +379,9 @@ fn mount_points_may_have_any_name() {
 }
 
 #[test]
+#[needs(Fuse)]
 fn umount_accepts_several_directories_and_all() {
-    let Some(env) = TestEnv::mountable() else { return };
+    let env = TestEnv::mountable();
     let below = || env.mounts().len();
     let [.., killed] = env.mount_at(["a", "b", "c", "d"]);
 
@@ -401,8 +403,9 @@ fn umount_accepts_several_directories_and_all() {
 }
 
 #[test]
+#[needs(Fuse)]
 fn umount_all_removes_the_mounts_of_a_node_that_has_just_been_killed() {
-    let Some(env) = TestEnv::mountable() else { return };
+    let env = TestEnv::mountable();
     env.create_dirs(&["sys", "debug"]);
     let mount = "mount config --sysfs sys --debugfs debug --foreground";
 
@@ -420,8 +423,9 @@ fn umount_all_removes_the_mounts_of_a_node_that_has_just_been_killed() {
 }
 
 #[test]
+#[needs(Fuse)]
 fn umount_all_fails_if_a_node_has_lost_its_socket() {
-    let Some(env) = TestEnv::mounted("") else { return };
+    let env = TestEnv::mounted("");
     let pid = env.pid();
     fs::remove_dir_all(env.run_dir()).unwrap();
 
@@ -435,8 +439,9 @@ fn umount_all_fails_if_a_node_has_lost_its_socket() {
 }
 
 #[test]
+#[needs(Fuse)]
 fn every_command_reports_a_stale_mount() {
-    let Some(env) = TestEnv::mounted("") else { return };
+    let env = TestEnv::mounted("");
     let pid = env.pid();
     kill_and_wait(pid, libc::SIGKILL);
 
@@ -464,8 +469,9 @@ fn every_command_reports_a_stale_mount() {
 
 /// A second signal makes the daemon exit immediately, but the daemon must still unmount.
 #[test]
+#[needs(Fuse)]
 fn second_signal_still_unmounts() {
-    let Some(env) = TestEnv::mountable() else { return };
+    let env = TestEnv::mountable();
     for _ in 0..20 {
         let pid = env.mount();
         // Both signals are pending when the daemon resumes.
@@ -481,7 +487,7 @@ fn second_signal_still_unmounts() {
 #[test]
 #[ignore = "host tier: needs root, to switch to another user"]
 fn mount_errors_of_ordinary_users_suggest_a_fix() {
-    let Some(env) = TestEnv::for_nobody("mounts that are refused") else { return };
+    let env = TestEnv::for_nobody();
     for (name, mode) in [("closed", 0o755), ("shared", 0o1777)] {
         fs::create_dir(env.path(name)).unwrap();
         fs::set_permissions(env.path(name), Permissions::from_mode(mode)).unwrap();
@@ -509,7 +515,7 @@ fn mount_errors_of_ordinary_users_suggest_a_fix() {
 #[test]
 #[ignore = "host tier: needs root, to switch to another user"]
 fn mount_that_apparmor_denies_suggests_another_directory() {
-    let Some(env) = TestEnv::for_nobody("mounts that AppArmor denies") else { return };
+    let env = TestEnv::for_nobody();
     let mock = env.path("mock");
     let script = "#!/bin/sh\necho 'fusermount3: mount failed: Permission denied' >&2; exit 1\n";
     create_executable::script(&mock, script);
@@ -524,7 +530,7 @@ fn mount_that_apparmor_denies_suggests_another_directory() {
 #[test]
 #[ignore = "host tier: needs root, to switch to another user"]
 fn lab_works_in_a_directory_that_apparmor_denies() {
-    let Some(env) = TestEnv::for_nobody("mounts that AppArmor denies") else { return };
+    let env = TestEnv::for_nobody();
     let mock = env.path("mock");
     let script = "#!/bin/sh\ncase $(pwd -P) in */denied/*) exit 1 ;; esac\nexec fusermount3 \"$@\"\n";
     create_executable::script(&mock, script);
@@ -553,7 +559,7 @@ fn lab_works_in_a_directory_that_apparmor_denies() {
 #[test]
 #[ignore = "host tier: needs root, to switch to another user"]
 fn failed_unmount_is_reported() {
-    let Some(env) = TestEnv::for_nobody("an unmount that fails") else { return };
+    let env = TestEnv::for_nobody();
     let helper = env.path("helper");
     let error = "fusermount3: failed to open /etc/mtab: No such file or directory";
     let script = format!(
@@ -576,7 +582,7 @@ fn failed_unmount_is_reported() {
 #[test]
 #[ignore = "host tier: needs root, to switch to another user"]
 fn mounts_on_an_unreadable_directory() {
-    let Some(env) = TestEnv::for_nobody("mounting on a directory that cannot be read") else { return };
+    let env = TestEnv::for_nobody();
     fs::set_permissions(&env.mount, Permissions::from_mode(0o300)).unwrap();
     env.ok("mount config");
     env.ok("umount config");
@@ -586,7 +592,7 @@ fn mounts_on_an_unreadable_directory() {
 #[test]
 #[ignore = "host tier: needs root"]
 fn stopping_node_unmounts_after_an_abort_of_its_connection() {
-    let Some(env) = TestEnv::for_root("an aborted FUSE connection") else { return };
+    let env = TestEnv::for_root();
     let pid = env.mount();
 
     // MNT_FORCE aborts the connection, but leaves a mount that is in use.

@@ -24,7 +24,7 @@ use uo2cb_node::control::Client;
 use uo2cb_sys::shadow_socket;
 use uo2cb_test_support::poll::TIMEOUT;
 
-use crate::common::{KillOnDrop, TestEnv, can_mount, until};
+use crate::common::{KillOnDrop, TestEnv, require_fuse, until};
 
 const FAST_CLOCK_TIMEOUT: Duration = Duration::from_secs(600);
 const REGION: &str = "cluster/c/heartbeat/R";
@@ -262,8 +262,9 @@ fn wait_and_finish_propagate_a_callback_panic() {
 }
 
 #[test]
+#[needs(Fuse)]
 fn the_mount_shows_a_change_when_the_method_returns() {
-    let Some(env) = TestEnv::mountable() else { return };
+    let env = TestEnv::mountable();
     let node = start_node_with(Node::builder().mount(&env.mount));
     let dir = "cluster/c/node/n3";
     let link_count = || fs::metadata(env.at("cluster/c/node")).unwrap().nlink();
@@ -288,8 +289,9 @@ fn the_mount_shows_a_change_when_the_method_returns() {
 
 /// The hung call locks the directory, so the kernel cannot drop the symlink's name from its cache.
 #[test]
+#[needs(Fuse)]
 fn a_removed_link_is_gone_although_a_call_hangs_in_its_directory() {
-    let Some(env) = TestEnv::mountable() else { return };
+    let env = TestEnv::mountable();
     let node =
         start_node_with(Node::builder().mount(&env.mount).call_fault("symlink:*=hang".parse().unwrap()));
     let path = env.at(REGION).join("n2");
@@ -348,10 +350,9 @@ fn a_core_dump_in_the_shadow_prevents_no_change() {
 }
 
 #[test]
+#[needs(Fuse)]
 fn two_mounts_of_one_tree_stay_coherent() {
-    if !can_mount() {
-        return;
-    }
+    require_fuse();
     let temp_dir = tempfile::tempdir().unwrap();
     let [a, b] = ["a", "b"].map(|name| temp_dir.path().join(name));
     for dir in [&a, &b] {

@@ -14,8 +14,8 @@ use uo2cb_test_support::port::reserve;
 use super::top::{assert_clean_exit, top, wait_for_text};
 use crate::common::labs::Labs;
 use crate::common::{
-    KillOnDrop, TestEnv, User, assert_contains_all, can_mount, expect_exit, has_file, kill, kill_and_wait,
-    text, until, wait_for_exit,
+    KillOnDrop, TestEnv, User, assert_contains_all, expect_exit, kill, kill_and_wait, require_file,
+    require_fuse, text, until, wait_for_exit,
 };
 
 /// The commands that end by themselves, with their exit status and a part of their output on a healthy node.
@@ -149,9 +149,7 @@ fn mount_node(env: &TestEnv, options: &str) {
 
 /// Runs `check` for each of the `rows`, on a new node with these `options`.
 fn check_cells(rows: &[&str], options: &str, check: impl Fn(&mut Cell, &str) + Sync) {
-    if !can_mount() {
-        return;
-    }
+    require_fuse();
 
     let mut failed = Vec::new();
     thread::scope(|scope| {
@@ -180,6 +178,7 @@ fn failure_status(command: &str) -> i32 {
 }
 
 #[test]
+#[needs(Fuse)]
 fn requests_to_a_paused_node_fail_without_effect_and_work_after_it_resumes() {
     check_requests(|cell, command| {
         cell.pause();
@@ -202,6 +201,7 @@ fn requests_to_a_paused_node_fail_without_effect_and_work_after_it_resumes() {
 }
 
 #[test]
+#[needs(Fuse)]
 fn requests_work_after_a_reset() {
     check_requests(|cell, command| {
         cell.env.ok("reset");
@@ -210,6 +210,7 @@ fn requests_work_after_a_reset() {
 }
 
 #[test]
+#[needs(Fuse)]
 fn requests_to_a_killed_node_give_advice_that_removes_all_its_mounts() {
     check_cells(&REQUESTS.map(|row| row.0), "--sysfs job/s --debugfs job/g", |cell, command| {
         kill_and_wait(cell.pid, libc::SIGKILL);
@@ -228,6 +229,7 @@ fn requests_to_a_killed_node_give_advice_that_removes_all_its_mounts() {
 }
 
 #[test]
+#[needs(Fuse)]
 fn each_tree_of_a_killed_node_can_be_unmounted() {
     check_cells(
         &["another node", "moved", "parallel", "restarted"],
@@ -265,6 +267,7 @@ fn each_tree_of_a_killed_node_can_be_unmounted() {
 }
 
 #[test]
+#[needs(Fuse)]
 fn requests_to_a_moved_node_leave_the_node_at_its_old_path_alone() {
     check_requests(|cell, command| {
         cell.move_away();
@@ -284,6 +287,7 @@ fn requests_to_a_moved_node_leave_the_node_at_its_old_path_alone() {
 }
 
 #[test]
+#[needs(Fuse)]
 fn requests_name_a_node_in_another_runtime_directory() {
     check_requests(|cell, command| {
         let other = TestEnv::new();
@@ -304,6 +308,7 @@ fn requests_name_a_node_in_another_runtime_directory() {
 }
 
 #[test]
+#[needs(Fuse)]
 fn followers_of_a_paused_node_end_on_sigterm() {
     check_followers(|cell, command| {
         let mut child = cell.follow(command);
@@ -322,6 +327,7 @@ fn followers_of_a_paused_node_end_on_sigterm() {
 }
 
 #[test]
+#[needs(Fuse)]
 fn followers_outlast_a_pause() {
     check_followers(|cell, command| {
         let child = cell.follow(command);
@@ -331,11 +337,16 @@ fn followers_outlast_a_pause() {
 }
 
 #[test]
+#[needs(Fuse)]
 fn followers_outlast_a_reset_unless_it_removes_their_subject() {
     check_followers(|cell, command| {
         let child = cell.follow(command);
 
-        cell.env.ok("reset");
+        if command.starts_with("call-fault") {
+            cell.env.fails("reset", 1, "the node has been reset, but the call fault");
+        } else {
+            cell.env.ok("reset");
+        }
 
         if command.starts_with("wait up") {
             cell.expect_follower_to_see_n2(command, child);
@@ -349,6 +360,7 @@ fn followers_outlast_a_reset_unless_it_removes_their_subject() {
 }
 
 #[test]
+#[needs(Fuse)]
 fn wait_down_does_not_take_a_reset_for_a_death() {
     check_cells(
         &["wait down n2", "wait down n2 R", "wait down all", "wait event down"],
@@ -375,6 +387,7 @@ fn wait_down_does_not_take_a_reset_for_a_death() {
 }
 
 #[test]
+#[needs(Fuse)]
 fn followers_report_a_killed_node() {
     check_followers(|cell, command| {
         let child = cell.follow(command);
@@ -389,6 +402,7 @@ fn followers_report_a_killed_node() {
 }
 
 #[test]
+#[needs(Fuse)]
 fn followers_stay_with_a_moved_node() {
     check_followers(|cell, command| {
         let child = cell.follow(command);
@@ -398,10 +412,9 @@ fn followers_stay_with_a_moved_node() {
 }
 
 #[test]
+#[needs(Fuse, "/usr/bin/script")]
 fn top_shows_each_state_and_ends_on_sigterm() {
-    if !has_file("/usr/bin/script", "top in a terminal") {
-        return;
-    }
+    require_file("/usr/bin/script");
 
     check_cells(&["paused", "resumed", "reset", "killed", "moved"], "--mode user", |cell, state| {
         if state == "moved" {
@@ -438,6 +451,7 @@ fn top_shows_each_state_and_ends_on_sigterm() {
 }
 
 #[test]
+#[needs(Fuse)]
 fn a_region_start_outlasts_a_pause_and_reports_a_kill() {
     check_cells(&["resumed", "killed"], "--set dead_threshold=200", |cell, state| {
         let output = File::create(cell.env.path("output")).unwrap();
@@ -455,8 +469,9 @@ fn a_region_start_outlasts_a_pause_and_reports_a_kill() {
 }
 
 #[test]
+#[needs(Fuse)]
 fn a_node_without_peers_is_connected_to_all_and_has_no_quorum_hold() {
-    let Some(env) = TestEnv::mountable() else { return };
+    let env = TestEnv::mountable();
     env.ok(&format!("mount config --nodes n1=127.0.0.1:{} --local n1", reserve()));
 
     env.ok("wait connected all --timeout 0");
@@ -465,8 +480,9 @@ fn a_node_without_peers_is_connected_to_all_and_has_no_quorum_hold() {
 }
 
 #[test]
+#[needs(Fuse, Namespaces)]
 fn a_lab_and_a_second_region_spare_the_slot_of_a_paused_node() {
-    let Some(labs) = Labs::of(User::Current) else { return };
+    let labs = Labs::of(User::Current);
     let cell = Cell::new("--set dead_threshold=200");
     let disk = cell.env.path("disk");
     File::options().write(true).open(&disk).unwrap().set_len(1 << 20).unwrap();
@@ -487,6 +503,7 @@ fn a_lab_and_a_second_region_spare_the_slot_of_a_paused_node() {
 }
 
 #[test]
+#[needs(Fuse)]
 fn commands_do_not_wait_for_an_unrelated_mount_that_hangs() {
     check_cells(&["paused"], "--sysfs job/s", |hung, _| {
         let env = TestEnv::new();
@@ -516,7 +533,7 @@ fn commands_do_not_wait_for_an_unrelated_mount_that_hangs() {
 #[test]
 #[ignore = "host tier: slow"]
 fn only_a_wait_for_a_death_outlasts_the_dead_time() {
-    let Some(labs) = Labs::of(User::Current) else { return };
+    let labs = Labs::of(User::Current);
     labs.ok("lab up --nodes 4 --fast-clock --set dead_threshold=160");
 
     for (fault, condition) in
@@ -530,8 +547,9 @@ fn only_a_wait_for_a_death_outlasts_the_dead_time() {
 }
 
 #[test]
+#[needs(Fuse, Namespaces)]
 fn advice_about_a_lab_works_in_any_directory() {
-    let Some(labs) = Labs::of(User::Current) else { return };
+    let labs = Labs::of(User::Current);
     labs.ok("lab up --nodes 1 --mode user");
     let lab = labs.path("lab").canonicalize().unwrap();
 

@@ -14,7 +14,7 @@ const FILTERS: [&str; 5] = [
 #[test]
 #[ignore = "vm tier: needs QEMU and binutils"]
 fn mounting_and_stopping_work_on_linux_6_1() {
-    let Some(kernel) = kernel() else { return };
+    let kernel = kernel();
     let env = TestEnv::owned_by_nobody();
     // The guest has too little memory for copies with debug information.
     for (name, path) in [("uo2cb", program()), ("tests", std::env::current_exe().unwrap())] {
@@ -28,7 +28,7 @@ fn mounting_and_stopping_work_on_linux_6_1() {
         TMPDIR=/uo2cb-test UO2CB=/uo2cb-test/uo2cb ./tests --include-ignored --test-threads 1 "$@""#;
     let mut guest = env.command("run --vm --kernel-image");
     guest.arg(kernel).args(["--", "sh", "-ec", script, "sh"]).args(FILTERS);
-    guest.env("PATH", "/usr/bin:/bin").env("UO2CB_TEST_STRICT", "1").env(IDLE_HOST_VAR, "1");
+    guest.env("PATH", "/usr/bin:/bin").env(IDLE_HOST_VAR, "1");
     let output = ok(guest.env_remove("RUST_BACKTRACE"));
 
     for filter in FILTERS {

@@ -13,7 +13,7 @@ use rustix::mm::{MapFlags, ProtFlags, mmap, munmap};
 use rustix::pipe::{SpliceFlags, pipe, splice};
 use uo2cb_test_support::poll::until_some;
 
-use crate::common::labs::can_unshare;
+use crate::common::labs::require_namespaces;
 use crate::common::{TestEnv, User, for_each_user, ok};
 
 const CHUNK: usize = 8192;
@@ -123,18 +123,19 @@ fn compare_calls(path: &Path) -> Option<()> {
     Some(())
 }
 
-fn mount_all_trees() -> Option<TestEnv> {
-    let env = TestEnv::mountable()?;
+fn mount_all_trees() -> TestEnv {
+    let env = TestEnv::mountable();
     env.create_dirs(&["sys", "debug"]);
     env.ok("mount config --heartbeat-mode user --sysfs sys --debugfs debug");
     env.create_cluster();
     env.link("n2");
-    Some(env)
+    env
 }
 
 #[test]
+#[needs(Fuse)]
 fn files_of_the_three_trees() {
-    let Some(env) = mount_all_trees() else { return };
+    let env = mount_all_trees();
     assert_eq!(env.read("debug/o2hb/livenodes"), "2 \n");
     for path in [
         "config/cluster/c/node/n2/ipv4_address",
@@ -148,8 +149,9 @@ fn files_of_the_three_trees() {
 }
 
 #[test]
+#[needs(Fuse)]
 fn attribute_that_is_truncated_while_it_is_open() {
-    let Some(env) = mount_all_trees() else { return };
+    let env = mount_all_trees();
     let path = env.at("cluster/c/reconnect_delay_ms");
     let _other = File::open(&path).unwrap();
     for value in ["3000\n", "5\n", "1000000\n"] {
@@ -161,8 +163,9 @@ fn attribute_that_is_truncated_while_it_is_open() {
 }
 
 #[test]
+#[needs(Fuse)]
 fn attribute_beside_a_writer() {
-    let Some(env) = mount_all_trees() else { return };
+    let env = mount_all_trees();
     let path = env.at("cluster/c/reconnect_delay_ms");
     let values = ["5\n", "1000000\n"];
     fs::write(&path, values[0]).unwrap();
@@ -182,9 +185,8 @@ fn attribute_beside_a_writer() {
 }
 
 fn files_of_a_sandbox(user: User) {
-    if !user.can_mount() || !can_unshare(user) {
-        return;
-    }
+    user.require_fuse();
+    require_namespaces(user);
     let env = if user == User::Current { TestEnv::new() } else { TestEnv::owned_by_nobody() };
     env.ok("format disk");
 
@@ -194,7 +196,7 @@ fn files_of_a_sandbox(user: User) {
     let output = ok(run.stdin(File::open(env::current_exe().unwrap()).unwrap()));
     assert!(output.contains("1 passed"), "{output}");
 }
-for_each_user!(files_of_a_sandbox);
+for_each_user!(files_of_a_sandbox, needs(Fuse, Namespaces));
 
 #[test]
 #[ignore = "subprocess: of files_of_a_sandbox"]

@@ -16,12 +16,12 @@ use uo2cb_test_support::port::reserve;
 const MKFS: &str = "mkfs.ocfs2 -q -x -F -J size=4M -N 2";
 
 /// Mounts a local node with the number `num`, and formats the file `shared` with the slots 0 to 8.
-fn mount_node(num: u8) -> Option<TestEnv> {
-    let env = TestEnv::mountable()?;
+fn mount_node(num: u8) -> TestEnv {
+    let env = TestEnv::mountable();
     env.ok("format shared --slots 9");
     let nodes = format!("n:{num}=127.0.0.1:{}", reserve());
     env.ok(&format!("mount config --nodes {nodes} --local n"));
-    Some(env)
+    env
 }
 
 fn has_region_in(status: &Status, phase: RegionPhase) -> bool {
@@ -29,8 +29,9 @@ fn has_region_in(status: &Status, phase: RegionPhase) -> bool {
 }
 
 #[test]
+#[needs(Fuse)]
 fn start_shows_progress_and_returns_when_steady() {
-    let Some(env) = mount_node(8) else { return };
+    let env = mount_node(8);
     let mut start = env.command("region start R shared");
     let start = start.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
     until("the region is starting", || has_region_in(&env.status(), RegionPhase::Starting));
@@ -43,7 +44,7 @@ fn start_shows_progress_and_returns_when_steady() {
     assert_eq!(env.status().regions[0].disk.as_ref().unwrap().blocks, 9);
 
     // A second node with the same number must be rejected, because the two would overwrite each other's slot.
-    let duplicate = mount_node(8).unwrap();
+    let duplicate = mount_node(8);
     let shared = env.path("shared");
     let (output, _) = duplicate.expect_exit(&format!("region start S {} --json", shared.display()), 1);
     let why = serde_json::from_str::<StartResult>(&output).unwrap().text;
@@ -55,8 +56,9 @@ fn start_shows_progress_and_returns_when_steady() {
 }
 
 #[test]
+#[needs(Fuse)]
 fn a_rejected_name_is_not_mistaken_for_an_existing_region() {
-    let Some(env) = mount_node(1) else { return };
+    let env = mount_node(1);
     env.write("config/cluster/c/heartbeat/mode", "global");
     env.create_dirs(&["config/cluster/c/heartbeat/A", "config/cluster/c/heartbeat/B"]);
 
@@ -66,8 +68,9 @@ fn a_rejected_name_is_not_mistaken_for_an_existing_region() {
 
 /// stat(2) shows an attribute as a regular file of 4096 bytes, which would be large enough for this region.
 #[test]
+#[needs(Fuse)]
 fn an_attribute_is_not_a_disk() {
-    let Some(env) = mount_node(1) else { return };
+    let env = mount_node(1);
     let region = env.path("config/cluster/c/heartbeat/R");
     fs::create_dir(&region).unwrap();
     for (name, value) in [("block_bytes", "512"), ("start_block", "1"), ("blocks", "2")] {
@@ -84,11 +87,12 @@ fn an_attribute_is_not_a_disk() {
 /// Two regions of one node must not use the same slots. They would overwrite each other until the node
 /// self-fences. The overlap must be detected even if the regions use different names for the file.
 #[test]
+#[needs(Fuse)]
 fn overlapping_regions_are_rejected() {
     const S_OVERLAPS_R: &str = "uo2cb: region S: the slots overlap another region on this node: R";
     const REMEDY: &str = "use another file, or enlarge this one and use `uo2cb region start --start-block`";
     const DEVICE_OF_R: &str = " on disk\\n\u{fffd}";
-    let Some(env) = TestEnv::mountable() else { return };
+    let env = TestEnv::mountable();
     let at = |name: &OsStr| env.path(name);
     let non_utf8_name = OsStr::from_bytes(b"disk\n\xff");
     env.ok("format shared --slots 9");
@@ -128,12 +132,12 @@ fn overlapping_regions_are_rejected() {
 #[test]
 #[ignore = "host tier: needs ocfs2-tools"]
 fn region_named_after_a_uuid_starts_only_on_that_volume() {
-    let Some(env) = mount_node(1) else { return };
+    let env = mount_node(1);
     let uuid = |name: &str| {
-        let volume = env.create_file_system(name, MKFS);
-        volume.then(|| env.json::<Dump>(&format!("dump {name} --json")).ocfs2.unwrap().uuid)
+        env.create_file_system(name, MKFS);
+        env.json::<Dump>(&format!("dump {name} --json")).ocfs2.unwrap().uuid
     };
-    let (Some(ours), Some(theirs)) = (uuid("ours"), uuid("theirs")) else { return };
+    let [ours, theirs] = ["ours", "theirs"].map(uuid);
     let lower = ours.to_lowercase();
     let as_blkid = [&lower[..8], &lower[8..12], &lower[12..16], &lower[16..20], &lower[20..]].join("-");
 
@@ -163,8 +167,9 @@ fn region_named_after_a_uuid_starts_only_on_that_volume() {
 }
 
 #[test]
+#[needs(Fuse)]
 fn errors_are_explained() {
-    let Some(env) = mount_node(9) else { return };
+    let env = mount_node(9);
     let why = "its number is 9, but the slots are 0 to 8 (EINVAL); use a lower node number";
     env.fails("region start R shared", 1, why);
     env.fails(
@@ -191,10 +196,8 @@ fn errors_are_explained() {
 #[test]
 #[ignore = "host tier: needs e2fsprogs and ocfs2-tools"]
 fn other_data_is_not_overwritten() {
-    let Some(env) = mount_node(1) else { return };
-    if !env.create_file_system("ext4", "mkfs.ext4 -q") {
-        return;
-    }
+    let env = mount_node(1);
+    env.create_file_system("ext4", "mkfs.ext4 -q");
     let before = fs::read(env.path("ext4")).unwrap();
     let mount = format!("mount other --nodes n:1=127.0.0.1:{} --local n --region R=ext4", reserve());
     fs::create_dir(env.path("other")).unwrap();
@@ -208,13 +211,13 @@ fn other_data_is_not_overwritten() {
     env.fails("region start R ext4", 1, "the slot area starting at block 1 contains other data");
     assert!(fs::read(env.path("ext4")).unwrap() == before, "the file system was modified");
 
-    if env.create_file_system("volume", MKFS) {
-        env.fails("region start R volume", 1, "the volume's heartbeat area starts at block ");
-    }
+    env.create_file_system("volume", MKFS);
+
+    env.fails("region start R volume", 1, "the volume's heartbeat area starts at block ");
 }
 
 fn signal_aborts_the_start(user: User) {
-    let Some(env) = TestEnv::for_user(user) else { return };
+    let env = TestEnv::for_user(user);
     env.ok("format shared");
     env.ok(&format!("mount config --nodes n=127.0.0.1:{} --local n", reserve()));
     let mut start =
@@ -226,4 +229,4 @@ fn signal_aborts_the_start(user: User) {
     until("the region has no device", || has_region_in(&env.status(), RegionPhase::NoDevice));
     env.ok("umount config");
 }
-for_each_user!(signal_aborts_the_start);
+for_each_user!(signal_aborts_the_start, needs(Fuse));

@@ -10,8 +10,9 @@ use crate::common::{TestEnv, assert_contains_all, until};
 
 /// Editors call fsync(2) when they save.
 #[test]
+#[needs(Fuse)]
 fn status_explains_a_rejected_fsync() {
-    let Some(env) = TestEnv::mounted("") else { return };
+    let env = TestEnv::mounted("");
 
     for path in ["cluster/c/idle_timeout_ms", "cluster/c"] {
         let error = File::open(env.at(path)).unwrap().sync_all().unwrap_err();
@@ -23,8 +24,9 @@ fn status_explains_a_rejected_fsync() {
 }
 
 #[test]
+#[needs(Fuse)]
 fn extreme_timestamps_are_stored() {
-    let Some(env) = TestEnv::mounted("") else { return };
+    let env = TestEnv::mounted("");
     let path = env.at("cluster/c/idle_timeout_ms");
 
     for tv_sec in [i64::MIN, i64::MIN + 1, i64::MAX] {
@@ -37,8 +39,9 @@ fn extreme_timestamps_are_stored() {
 }
 
 #[test]
+#[needs(Fuse)]
 fn a_daemon_without_descriptors_says_so() {
-    let Some(env) = TestEnv::mountable() else { return };
+    let env = TestEnv::mountable();
     env.ok("mount config --log log");
     env.ok("format disk");
     env.create_disk_region().unwrap();

@@ -21,10 +21,10 @@ use uo2cb_node::mountpoint;
 use uo2cb_test_support::create_executable;
 use uo2cb_test_support::port::reserve;
 
-use crate::common::labs::can_unshare;
+use crate::common::labs::require_namespaces;
 use crate::common::{
-    Daemon, TestEnv, User, assert_contains_all, can_mount, configfs_setup, expect_error, kill, ok, processes,
-    skip, stderr_of, text, until,
+    Daemon, Need, TestEnv, User, assert_contains_all, configfs_setup, expect_error, kill, ok, processes,
+    require_fuse, stderr_of, text, until,
 };
 
 /// A self-fence that takes longer than this counts as blocked. A working one is far faster on any host.
@@ -85,10 +85,9 @@ fn trigger_fuse_panic(daemon: &Daemon) {
 /// The log or stderr is a full FIFO, so writes to it block. The hardest case is logging to the blocked
 /// stderr. The log thread then blocks while it holds the standard library's stderr lock.
 #[test]
+#[needs(Fuse)]
 fn full_log_or_stderr_does_not_delay_a_fence() {
-    if !can_mount() {
-        return;
-    }
+    require_fuse();
     let dir = tempfile::tempdir().unwrap();
     let fifo = dir.path().join("fifo");
     let full = full_fifo(&fifo);
@@ -124,7 +123,7 @@ fn full_log_or_stderr_does_not_delay_a_fence() {
 fn a_fence_unmounts_when_the_stderr_file_hangs() {
     // The test needs root, because an ordinary user's daemon unmounts through fusermount3. That program would
     // inherit the hung stderr, which is a file on a FUSE mount, and block when closing it.
-    let Some(server) = TestEnv::for_root("a fence while standard error hangs") else { return };
+    let server = TestEnv::for_root();
     let stopped = server.mount();
     let file = File::options().write(true).open(server.at("cluster/heartbeat_mode")).unwrap();
     let mut daemon = start_with_failpoint("fuse", "", |command| _ = command.stderr(file));
@@ -149,7 +148,7 @@ fn a_fence_unmounts_when_the_stderr_file_hangs() {
 #[test]
 #[ignore = "host tier: needs root, to switch to another user"]
 fn hung_directory_in_path_does_not_delay_a_fence() {
-    let Some(env) = TestEnv::for_nobody("a PATH that hangs while a node is fenced") else { return };
+    let env = TestEnv::for_nobody();
     let hung = TestEnv::owned_by_nobody();
     let third = TestEnv::owned_by_nobody();
     hung.ok("mount config");
@@ -187,8 +186,9 @@ fn hung_directory_in_path_does_not_delay_a_fence() {
 
 /// Renaming a parent directory moves the mount, so it must be unmounted at its new path.
 #[test]
+#[needs(Fuse)]
 fn a_fence_unmounts_a_mount_that_has_moved() {
-    let Some(env) = TestEnv::mountable() else { return };
+    let env = TestEnv::mountable();
     let deep = env.path("deep");
     let renamed = env.path("renamed");
     fs::create_dir_all(deep.join("config")).unwrap();
@@ -209,10 +209,9 @@ fn a_fence_unmounts_a_mount_that_has_moved() {
 }
 
 #[test]
+#[needs(Fuse)]
 fn panic_in_any_thread_fences_the_node() {
-    if !can_mount() {
-        return;
-    }
+    require_fuse();
     for (failpoint, thread) in [
         ("fuse", "fuser-0"),
         ("timer", "timer"),
@@ -247,7 +246,7 @@ fn fence_in_child(test: &str, body: fn(&Path), reason: &str) {
     if let Some(dir) = std::env::var_os(CHILD_MOUNT) {
         return body(Path::new(&dir));
     }
-    let Some(env) = TestEnv::mountable() else { return };
+    let env = TestEnv::mountable();
 
     let mut command = Command::new(std::env::current_exe().unwrap());
     command.args(["--exact", &format!("node::self_fencing::{test}"), "--include-ignored", "--nocapture"]);
@@ -259,6 +258,7 @@ fn fence_in_child(test: &str, body: fn(&Path), reason: &str) {
 }
 
 #[test]
+#[needs(Fuse)]
 fn a_fence_unmounts_when_memory_is_exhausted() {
     let body = |dir: &Path| {
         uo2cb_node::dedicate_process();
@@ -277,11 +277,10 @@ fn a_fence_unmounts_when_memory_is_exhausted() {
 /// Reading /proc/self/mountinfo can be slow on an overloaded host. The test mounts a FIFO over the daemon's
 /// mountinfo, so that reading it blocks forever.
 #[test]
+#[needs(Fuse, Namespaces)]
 fn a_fence_unmounts_when_the_mount_table_hangs() {
-    let Some(env) = TestEnv::mountable() else { return };
-    if !can_unshare(User::Current) {
-        return;
-    }
+    let env = TestEnv::mountable();
+    require_namespaces(User::Current);
 
     let script = r#"
         mkfifo fifo
@@ -299,6 +298,7 @@ fn a_fence_unmounts_when_the_mount_table_hangs() {
 
 /// A failure of the FUSE server must not be mistaken for an external unmount.
 #[test]
+#[needs(Fuse)]
 fn fuse_server_failure_fences_the_node() {
     let reason = "internal error: the FUSE server for ";
     fence_in_child("fuse_server_failure_fences_the_node", break_fuse_connection, reason);
@@ -395,8 +395,8 @@ impl FenceProgramOutput {
     }
 }
 
-fn start_with_fence_program(options: &str, then: &str) -> Option<Daemon> {
-    let env = TestEnv::mountable()?;
+fn start_with_fence_program(options: &str, then: &str) -> Daemon {
+    let env = TestEnv::mountable();
     let program = env.path("fenced");
     write_fence_program(&program, &env.path("result"), then);
     let options = format!("--log log --fence exec {} {options}", program.display());
@@ -405,7 +405,7 @@ fn start_with_fence_program(options: &str, then: &str) -> Option<Daemon> {
         command.env("UO2CB_FENCE_REASON", "another").env("UO2CB_FENCE_OTHER", "1");
     });
     daemon.wait_until_ready();
-    Some(daemon)
+    daemon
 }
 
 impl Daemon {
@@ -428,10 +428,9 @@ impl Daemon {
 }
 
 #[test]
+#[needs(Fuse)]
 fn fence_program_receives_the_node_and_the_reason() {
-    let Some(mut daemon) = start_with_fence_program("--heartbeat-mode user --panic-at main", "") else {
-        return;
-    };
+    let mut daemon = start_with_fence_program("--heartbeat-mode user --panic-at main", "");
     daemon.env.create_cluster();
     fs::write(daemon.env.at("cluster/c/fence_method"), "panic\n").unwrap();
 
@@ -454,8 +453,9 @@ fn fence_program_receives_the_node_and_the_reason() {
 }
 
 #[test]
+#[needs(Fuse)]
 fn write_timeout_runs_the_fence_program_and_is_reported_later() {
-    let Some(mut daemon) = start_with_fence_program("--disk-fault eio=write@9..", "") else { return };
+    let mut daemon = start_with_fence_program("--disk-fault eio=write@9..", "");
     let env = &daemon.env;
     env.ok("format disk");
     fs::create_dir(env.at("cluster/c")).unwrap();
@@ -512,8 +512,9 @@ fn assert_status_reports_the_fence(daemon: &Daemon) {
 }
 
 #[test]
+#[needs(Fuse)]
 fn errors_mention_a_fence_until_the_node_is_started_again() {
-    let Some(env) = TestEnv::mountable() else { return };
+    let env = TestEnv::mountable();
     // A bare `status` also describes the stale mounts of other tests.
     let own_fence = format!("{} was fenced at", env.mount.display());
     let mentions_fence = |args| stderr_of(&mut env.command(args)).contains(&own_fence);
@@ -539,8 +540,9 @@ fn errors_mention_a_fence_until_the_node_is_started_again() {
 }
 
 #[test]
+#[needs(Fuse)]
 fn a_fence_record_is_the_same_json_after_a_restart() {
-    let Some(env) = TestEnv::mountable() else { return };
+    let env = TestEnv::mountable();
     env.ok("mount config --panic-at fuse");
     fs::create_dir(env.at("cluster/c")).unwrap_err();
     until("the tree is unmounted", || !env.has_mounts());
@@ -560,8 +562,9 @@ fn a_fence_record_is_the_same_json_after_a_restart() {
 }
 
 #[test]
+#[needs(Fuse)]
 fn errors_mention_an_old_fence_only_for_its_mount_point() {
-    let Some(env) = TestEnv::mounted("") else { return };
+    let env = TestEnv::mounted("");
     let mut files = fs::read_dir(env.run_dir()).unwrap().map(|entry| entry.unwrap().path());
     let path = files.find(|path| path.extension() == Some("fence".as_ref())).unwrap();
     env.ok("umount config");
@@ -591,9 +594,10 @@ fn errors_mention_an_old_fence_only_for_its_mount_point() {
 }
 
 #[test]
+#[needs(Fuse)]
 fn daemon_does_not_wait_for_the_fence_program() {
     let script = "echo $$ >pid.new; mv pid.new pid; exec sleep 1000";
-    let Some(mut daemon) = start_with_fence_program(PANIC_ON_SIGTERM, script) else { return };
+    let mut daemon = start_with_fence_program(PANIC_ON_SIGTERM, script);
     daemon.trigger_fence();
     until("the fence program runs", || daemon.env.path("pid").exists());
     // The program outlives the daemon, in a session of its own.
@@ -603,9 +607,9 @@ fn daemon_does_not_wait_for_the_fence_program() {
 }
 
 /// Takes a write lease on a file. A process that opens or executes the file then blocks, as on a hung disk,
-/// until the lease is released or the kernel breaks it after 45 s. Returns `None` if the file system does not
-/// support leases.
-fn lease(path: &Path) -> Option<File> {
+/// until the lease is released or the kernel breaks it after 45 s.
+fn lease(path: &Path) -> File {
+    Need::Leases.require();
     const F_SETSIG: libc::c_int = 10;
     // Open the file read-only, because execve(2) fails with `ETXTBSY` while a file is open for writing.
     let file = File::open(path).unwrap();
@@ -616,16 +620,16 @@ fn lease(path: &Path) -> Option<File> {
         libc::fcntl(file.as_raw_fd(), F_SETSIG, libc::SIGURG) == 0
             && libc::fcntl(file.as_raw_fd(), libc::F_SETLEASE, libc::F_WRLCK) == 0
     };
-    leased.then_some(file)
+    assert!(leased);
+    file
 }
 
 #[test]
+#[needs(Fuse, Leases)]
 fn hung_fence_program_blocks_nothing_and_inherits_no_descriptors() {
-    let Some(mut daemon) = start_with_fence_program(PANIC_ON_SIGTERM, "") else { return };
+    let mut daemon = start_with_fence_program(PANIC_ON_SIGTERM, "");
     let program = daemon.env.path("fenced");
-    let Some(leased) = lease(&program) else {
-        return skip("a fence whose program's disk hangs: there are no leases here");
-    };
+    let leased = lease(&program);
     let own = daemon.pid();
     // Matches the forked child that is about to execute the fence program.
     let is_child = |pid: &i32| *pid != own && processes::cmdline(*pid).contains(program.to_str().unwrap());
@@ -649,9 +653,10 @@ fn hung_fence_program_blocks_nothing_and_inherits_no_descriptors() {
 }
 
 #[test]
+#[needs(Fuse)]
 fn fence_runs_the_program_that_was_opened_at_startup() {
     for removed in [false, true] {
-        let Some(mut daemon) = start_with_fence_program(PANIC_ON_SIGTERM, "") else { return };
+        let mut daemon = start_with_fence_program(PANIC_ON_SIGTERM, "");
         let program = daemon.env.path("fenced");
         if removed {
             fs::remove_file(&program).unwrap();
@@ -674,6 +679,7 @@ fn fence_runs_the_program_that_was_opened_at_startup() {
 }
 
 #[test]
+#[needs(Fuse)]
 fn a_fence_script_runs_under_its_path_unless_it_was_replaced() {
     const SHELL: &str = "#!/bin/sh\necho \"$0\" >part; mv part result\n";
     const PERL: &str =
@@ -687,7 +693,7 @@ fn a_fence_script_runs_under_its_path_unless_it_was_replaced() {
         (PERL, "fenced", Some("mv other fenced")),
         (SHELL, "link", Some("rm link; ln -s other link")),
     ] {
-        let Some(env) = TestEnv::mountable() else { return };
+        let env = TestEnv::mountable();
         create_executable::script(&env.path("fenced"), script);
         create_executable::script(&env.path("other"), "#!/bin/sh\necho other >result\n");
         std::os::unix::fs::symlink("fenced", env.path("link")).unwrap();
@@ -708,16 +714,16 @@ fn a_fence_script_runs_under_its_path_unless_it_was_replaced() {
 
 /// The daemon waits a moment for its fence script. A command in that script must not find a running node.
 #[test]
+#[needs(Fuse, PidfdGetfd)]
 fn a_fenced_daemon_refuses_clients_before_it_exits() {
-    let Some(mut daemon) = start_with_fence_program(PANIC_ON_SIGTERM, "exec sleep 5") else { return };
+    Need::PidfdGetfd.require();
+    let mut daemon = start_with_fence_program(PANIC_ON_SIGTERM, "exec sleep 5");
     let socket = daemon.env.socket().unwrap();
     // This copy keeps the socket open, as the daemon does until it exits.
     let pidfd = pidfd_open(Pid::from_raw(daemon.pid()).unwrap(), PidfdFlags::empty()).unwrap();
     let copies: Vec<_> = (3..100).flat_map(|fd| pidfd_getfd(&pidfd, fd, PidfdGetfdFlags::empty())).collect();
     let listeners: Vec<_> = copies.into_iter().filter(|fd| socket_acceptconn(fd) == Ok(true)).collect();
-    if listeners.is_empty() {
-        return skip("the control socket of a fenced daemon: pidfd_getfd(2) is denied");
-    }
+    assert!(!listeners.is_empty());
 
     daemon.trigger_fence();
 
@@ -725,9 +731,10 @@ fn a_fenced_daemon_refuses_clients_before_it_exits() {
 }
 
 #[test]
+#[needs(Fuse)]
 fn clean_stop_and_sigkill_do_not_run_the_fence_program() {
     for signal in [libc::SIGTERM, libc::SIGKILL] {
-        let Some(mut daemon) = start_with_fence_program("", "") else { return };
+        let mut daemon = start_with_fence_program("", "");
         kill(daemon.pid(), signal);
         let status = daemon.wait_for_exit();
         assert_eq!(status.success(), signal == libc::SIGTERM, "{status}");
@@ -738,8 +745,9 @@ fn clean_stop_and_sigkill_do_not_run_the_fence_program() {
 }
 
 #[test]
+#[needs(Fuse)]
 fn unusable_fence_actions_are_rejected_at_startup() {
-    let Some(env) = TestEnv::mountable() else { return };
+    let env = TestEnv::mountable();
     for (name, content, mode) in [
         ("plain", "#!/bin/sh\n", 0o644),
         ("text", "echo no interpreter\n", 0o755),
@@ -782,7 +790,7 @@ fn unusable_fence_actions_are_rejected_at_startup() {
 #[test]
 #[ignore = "host tier: needs root, to switch to another user"]
 fn fence_machine_requires_root() {
-    let Some(env) = TestEnv::for_nobody("--fence reboot") else { return };
+    let env = TestEnv::for_nobody();
     let why = "uo2cb: --fence reboot requires root because it reboots the host\n";
     env.fails("mount config --fence reboot", 2, why);
     assert!(!mountpoint::ours(&env.mount));

@@ -40,8 +40,9 @@ fn nonfatal_signals() -> impl Iterator<Item = i32> {
 }
 
 #[test]
+#[needs(Fuse)]
 fn node_survives_a_signal_or_unmounts() {
-    let Some(env) = TestEnv::mountable() else { return };
+    let env = TestEnv::mountable();
     let pid = env.mount();
     for signal in nonfatal_signals() {
         kill(pid, signal);
@@ -60,8 +61,9 @@ fn node_survives_a_signal_or_unmounts() {
 /// Simulates logrotate on two kinds of log: one with a symlink in its path, and the default log next to the
 /// control socket.
 #[test]
+#[needs(Fuse)]
 fn sighup_reopens_the_log() {
-    let Some(env) = TestEnv::mountable() else { return };
+    let env = TestEnv::mountable();
     fs::create_dir(env.path("logs")).unwrap();
     symlink(env.path("logs"), env.path("link")).unwrap();
 
@@ -96,8 +98,9 @@ fn sighup_reopens_the_log() {
 }
 
 #[test]
+#[needs(Fuse)]
 fn old_log_is_kept_if_reopening_fails() {
-    let Some(env) = TestEnv::mountable() else { return };
+    let env = TestEnv::mountable();
     fs::create_dir(env.path("logs")).unwrap();
     env.ok("mount config --heartbeat-mode user --log logs/log");
     let pid = env.pid();
@@ -116,8 +119,9 @@ fn old_log_is_kept_if_reopening_fails() {
 
 /// A path such as /dev/fd/7 must not be reopened, because it may now refer to any file, even a shared disk.
 #[test]
+#[needs(Fuse)]
 fn log_on_a_descriptor_is_not_reopened() {
-    let Some(env) = TestEnv::mountable() else { return };
+    let env = TestEnv::mountable();
     let script =
         "exec \"$0\" mount config --foreground --heartbeat-mode user --log /dev/fd/7 7>>first 8>second 2>err";
     let mut node = env.shell(script).spawn().unwrap();
@@ -135,8 +139,9 @@ fn log_on_a_descriptor_is_not_reopened() {
 }
 
 #[test]
+#[needs(Fuse)]
 fn node_exits_on_terminal_hangup_but_not_on_log_rotation() {
-    let Some(env) = TestEnv::mountable() else { return };
+    let env = TestEnv::mountable();
     let line = format!("{} mount config --foreground --log log", env.quoted_program());
     let mut terminal = Terminal::new(&env, &line);
     until("mounted", || env.socket().is_some() && env.run("status").status.success());
@@ -156,8 +161,9 @@ fn node_exits_on_terminal_hangup_but_not_on_log_rotation() {
 }
 
 #[test]
+#[needs(Fuse)]
 fn hold_and_supervisor_survive_nonfatal_signals() {
-    let Some(env) = TestEnv::mounted("") else { return };
+    let env = TestEnv::mounted("");
     let mut hold = env.subscribe("hold R");
     env.ok("lab up --nodes 1 --mode user");
     let lab: uo2cb::protocol::Lab<serde_json::Value> = env.json("lab status --json");

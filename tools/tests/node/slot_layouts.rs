@@ -13,7 +13,7 @@ use uo2cb_test_support::port::reserve;
 
 use self::Disk::*;
 use self::Expected::*;
-use crate::common::{TestEnv, assert_contains_all, can_mount, kill, kill_and_wait, text};
+use crate::common::{TestEnv, assert_contains_all, kill, kill_and_wait, require_fuse, text};
 
 const MIB: u64 = 1 << 20;
 const NODE: u64 = 7;
@@ -338,14 +338,13 @@ fn a_start_writes_only_to_its_slot_or_is_refused() {
 }
 
 #[test]
+#[needs(Fuse)]
 fn a_sample_of_starts_writes_only_to_its_slot_or_is_refused() {
     check_every_nth_row(7);
 }
 
 fn check_every_nth_row(step: usize) {
-    if !can_mount() {
-        return;
-    }
+    require_fuse();
 
     let mut failed = Vec::new();
     for &(disk, options, expected) in TABLE.iter().step_by(step) {
@@ -386,10 +385,9 @@ fn check_pair(disk: Disk, first_num: u8, first_options: &str, options: Option<&s
 }
 
 #[test]
+#[needs(Fuse)]
 fn two_nodes_on_a_disk_see_each_other_or_the_second_is_refused() {
-    if !can_mount() {
-        return;
-    }
+    require_fuse();
 
     for &(disk, first_num, first_options, options, joins) in PAIRS {
         println!("{disk:?}: node {first_num} with `{first_options}`, then `{options}`");
@@ -402,10 +400,9 @@ fn two_nodes_on_a_disk_see_each_other_or_the_second_is_refused() {
 
 /// Unlike `region start`, this command has no option to overwrite the damage.
 #[test]
+#[needs(Fuse)]
 fn mount_starts_on_a_damaged_disk_without_peers() {
-    if !can_mount() {
-        return;
-    }
+    require_fuse();
 
     check_row(Damaged(&Formatted(""), 512), None, Layout(512, 1, 255));
     check_row(Damaged(&Used(4096, 1), IN_SLOT_199), None, Layout(512, 1, 255));
@@ -422,8 +419,9 @@ fn format_records_only_a_size_that_is_not_the_default() {
 }
 
 #[test]
+#[needs(Fuse)]
 fn mistakes_with_a_disk_are_explained() {
-    let Some(env) = TestEnv::mountable() else { return };
+    let env = TestEnv::mountable();
     env.ok("format disk --slots 1");
     let mount = format!("mount config --nodes n:0=127.0.0.1:{} --local n --region disk", reserve());
     env.expect_error(&mount, 0, "write --region R=disk");
@@ -439,8 +437,9 @@ fn mistakes_with_a_disk_are_explained() {
 }
 
 #[test]
+#[needs(Fuse)]
 fn a_paused_node_keeps_its_slot_and_lets_its_peer_restart() {
-    let Some(env) = TestEnv::mountable() else { return };
+    let env = TestEnv::mountable();
     env.create_dirs(&["a", "b"]);
     env.ok("format disk");
     let port = reserve();

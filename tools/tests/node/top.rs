@@ -2,7 +2,7 @@
 
 use crate::common::labs::Labs;
 use crate::common::terminal::Terminal;
-use crate::common::{TestEnv, assert_contains_all, can_mount, has_file, kill, text, until};
+use crate::common::{TestEnv, assert_contains_all, kill, require_file, require_fuse, text, until};
 
 /// Starts `uo2cb top`, and records the terminal settings before and after it runs.
 pub(super) fn top(env: &TestEnv, arguments: &str) -> Terminal {
@@ -55,10 +55,10 @@ fn screen(sent: &str) -> Vec<String> {
 }
 
 #[test]
+#[needs(Fuse, "/usr/bin/script")]
 fn top_shows_nodes_and_restores_the_terminal() {
-    if !can_mount() || !has_file("/usr/bin/script", "top in a terminal") {
-        return;
-    }
+    require_fuse();
+    require_file("/usr/bin/script");
     let one = TestEnv::new();
     let other = TestEnv::new();
     one.mount();
@@ -95,8 +95,9 @@ fn top_shows_nodes_and_restores_the_terminal() {
 }
 
 #[test]
+#[needs(Fuse, Namespaces, "/usr/bin/script")]
 fn commands_for_single_nodes_find_a_lab() {
-    let Some(labs) = Labs::requiring("/usr/bin/script", "top in a terminal") else { return };
+    let labs = Labs::requiring("/usr/bin/script");
     labs.ok("lab --dir other up --mode user --nodes 1");
 
     for arguments in ["", "--mount other/n1"] {

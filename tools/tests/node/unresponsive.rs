@@ -29,8 +29,9 @@ fn gives_up(env: &TestEnv, args: &str, with: &str) {
 }
 
 #[test]
+#[needs(Fuse)]
 fn stopped_node_times_out_and_does_not_delay_other_nodes() {
-    let Some(env) = TestEnv::mountable() else { return };
+    let env = TestEnv::mountable();
     let stopped = env.mount_at(["a", "b", "c"]);
     env.ok("mount config");
 
@@ -79,8 +80,9 @@ fn stopped_node_times_out_and_does_not_delay_other_nodes() {
 }
 
 #[test]
+#[needs(Fuse)]
 fn hung_node_with_a_full_backlog_is_still_found() {
-    let Some(env) = TestEnv::mountable() else { return };
+    let env = TestEnv::mountable();
     let stopped = env.mount();
     kill(stopped, libc::SIGSTOP);
 
@@ -121,8 +123,9 @@ fn count_threads(pid: u32, name: &str) -> usize {
 }
 
 #[test]
+#[needs(Fuse)]
 fn unresponsive_mounts_are_probed_in_parallel() {
-    let Some(env) = TestEnv::mountable() else { return };
+    let env = TestEnv::mountable();
     let stopped = env.mount_at(["a", "b", "c", "d", "e"]);
     for pid in &stopped {
         kill(*pid, libc::SIGSTOP);
@@ -158,7 +161,7 @@ fn unresponsive_mounts_are_probed_in_parallel() {
 #[test]
 #[ignore = "host tier: keeps all CPUs busy"]
 fn hung_directory_times_out_on_a_busy_host() {
-    let Some(env) = TestEnv::mountable() else { return };
+    let env = TestEnv::mountable();
     let hung = TestEnv::new();
     hung.ok("mount config");
     let stopped = hung.pid();
@@ -219,8 +222,9 @@ fn proc_value(pid: i32, file: &str, key: &str) -> u64 {
 
 /// Also checks that an idle client costs no thread and almost no memory.
 #[test]
+#[needs(Fuse)]
 fn a_full_socket_still_answers_status_and_stop() {
-    let Some(env) = TestEnv::mountable() else { return };
+    let env = TestEnv::mountable();
     let pid = env.mount();
     env.status();
     let threads = proc_value(pid, "status", "Threads");
@@ -324,8 +328,9 @@ fn other_files_are_not_removed_as_stale_sockets() {
 
 /// The runtime directory may also contain the user's own files.
 #[test]
+#[needs(Fuse)]
 fn foreign_files_in_the_runtime_directory_are_kept() {
-    let Some(env) = TestEnv::mountable() else { return };
+    let env = TestEnv::mountable();
     fs::create_dir(env.run_dir()).unwrap();
     fs::set_permissions(env.run_dir(), Permissions::from_mode(0o700)).unwrap();
     let at = |name: String| env.run_dir().join(name);
@@ -342,8 +347,9 @@ fn foreign_files_in_the_runtime_directory_are_kept() {
 }
 
 #[test]
+#[needs(Fuse)]
 fn mount_does_not_wait_for_a_log_without_a_reader() {
-    let Some(env) = TestEnv::mountable() else { return };
+    let env = TestEnv::mountable();
     let pipe = env.path("pipe");
     rustix::fs::mkfifoat(CWD, &pipe, Mode::RWXU).unwrap();
     let mut child = env.command("mount config --log pipe").stderr(Stdio::null()).spawn().unwrap();
@@ -354,7 +360,7 @@ fn mount_does_not_wait_for_a_log_without_a_reader() {
 #[test]
 #[ignore = "host tier: needs root, to switch to another user"]
 fn mount_does_not_wait_for_a_fusermount_that_dies_or_hangs() {
-    let Some(env) = TestEnv::for_nobody("a helper that is killed or hangs") else { return };
+    let env = TestEnv::for_nobody();
     // This mock fusermount3 starts another daemon of the same user and sends it SIGSTOP, so that the other
     // daemon's mounts hang.
     let stopped = "cd ${0%/*}; mkdir other other.sys other.debug; unset FUSERMOUNT_PATH _FUSE_COMMFD
@@ -410,10 +416,11 @@ fn mount_does_not_wait_for_a_fusermount_that_dies_or_hangs() {
 
 /// An attribute of a stopped node serves as an image on a hung FUSE file system.
 #[test]
+#[needs(Fuse)]
 fn a_hung_image_on_fuse_delays_no_other_disk() {
     use uo2cb_blockio::{BufferSizes, DirectFile, select_queue};
 
-    let Some(env) = TestEnv::mountable() else { return };
+    let env = TestEnv::mountable();
     let server = env.mount();
     env.write("healthy", [1; 4096]);
     let paths = [env.at("cluster/heartbeat_mode"), env.path("healthy")];

@@ -19,8 +19,9 @@ fn expect_success(child: Child) -> String {
 }
 
 #[test]
+#[needs(Fuse)]
 fn waits_for_nodes_to_go_up_and_down() {
-    let Some(env) = TestEnv::mountable() else { return };
+    let env = TestEnv::mountable();
     let consumers = |count: usize| until("all wait", || env.status().consumers == count);
 
     // This wait begins before there is a daemon.
@@ -62,8 +63,9 @@ fn waits_for_nodes_to_go_up_and_down() {
 }
 
 #[test]
+#[needs(Fuse)]
 fn a_second_node_is_not_taken_for_a_missing_region() {
-    let Some(env) = TestEnv::mounted("") else { return };
+    let env = TestEnv::mounted("");
     env.link("n2");
     env.fails("wait down n2 n1", 1, "with commas: n2,n1");
     env.fails("wait down n2, 1", 1, "with commas: n2,1");
@@ -75,8 +77,9 @@ fn a_second_node_is_not_taken_for_a_missing_region() {
 }
 
 #[test]
+#[needs(Fuse)]
 fn a_node_is_down_in_a_user_region_that_is_removed_during_the_wait() {
-    let Some(env) = TestEnv::mounted("") else { return };
+    let env = TestEnv::mounted("");
     env.link("n2");
     let line =
         format!("'{}' wait down n2 R --mount '{}'; echo status $?", program().display(), env.mount.display());
@@ -90,8 +93,9 @@ fn a_node_is_down_in_a_user_region_that_is_removed_during_the_wait() {
 }
 
 #[test]
+#[needs(Fuse)]
 fn long_wait_shows_progress() {
-    let Some(env) = TestEnv::mounted("") else { return };
+    let env = TestEnv::mounted("");
     let mut terminal = Terminal::new(&env, &format!("'{}' wait up n2 R", program().display()));
     terminal.wait("n2 is not up in region R (waiting for ");
     env.link("n2");
@@ -100,8 +104,9 @@ fn long_wait_shows_progress() {
 }
 
 #[test]
+#[needs(Fuse)]
 fn without_a_kernel_a_region_is_mountable_once_the_local_node_is_up() {
-    let Some(env) = TestEnv::mountable() else { return };
+    let env = TestEnv::mountable();
     env.mount();
     env.create_cluster();
 
@@ -113,8 +118,9 @@ fn without_a_kernel_a_region_is_mountable_once_the_local_node_is_up() {
 }
 
 #[test]
+#[needs(Fuse)]
 fn a_disk_region_is_mountable_only_once_it_is_steady() {
-    let Some(env) = TestEnv::mountable() else { return };
+    let env = TestEnv::mountable();
     env.ok("format shared");
     env.ok(&format!("mount config --nodes n1={} --local n1 --region R", super::unused_address()));
     let mut start = env.command("region start R shared --json").stdout(Stdio::null()).spawn().unwrap();

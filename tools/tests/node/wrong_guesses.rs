@@ -45,8 +45,9 @@ fn a_wrong_command_line_gets_the_right_one() {
 }
 
 #[test]
+#[needs(Fuse)]
 fn a_wrong_setup_gets_its_cause() {
-    let Some(env) = TestEnv::mountable() else { return };
+    let env = TestEnv::mountable();
     let mount =
         format!("mount config --nodes n1={} --local n1 --region A,B --region R:disk.img", unused_address());
     assert_contains_all(&env.expect_exit(&mount, 0).1, &["repeat the option", "--region NAME=FILE"]);

@@ -8,8 +8,8 @@ use uo2cb_test_support::restriction::{
     add_seccomp_listener, deny_calls, deny_seccomp_flags, deny_seccomp_listener,
 };
 
-use crate::common::labs::{Labs, can_unshare};
-use crate::common::{PYTHON, TestEnv, User, assert_contains_all, expect_error, has_file, ok, text};
+use crate::common::labs::{Labs, require_namespaces};
+use crate::common::{PYTHON, TestEnv, User, assert_contains_all, expect_error, ok, require_file, text};
 
 /// The calls newer than Linux 4.18 that uo2cb or its C library makes. Each may fail with ENOSYS or EPERM.
 ///
@@ -69,9 +69,10 @@ fn script(env: &TestEnv, script: &str) -> Command {
 
 /// A seccomp filter keeps fusermount3 from gaining privileges, so only root can mount under one.
 fn tour(env: &TestEnv) -> Command {
-    let can_mount = uo2cb_node::mountpoint::open_fuse().is_ok() && uo2cb_node::mountpoint::has_mount_right();
+    let require_fuse =
+        uo2cb_node::mountpoint::open_fuse().is_ok() && uo2cb_node::mountpoint::has_mount_right();
     let mut tour = script(env, TOUR);
-    tour.env("CAN_MOUNT", if can_mount { "yes" } else { "" });
+    tour.env("CAN_MOUNT", if require_fuse { "yes" } else { "" });
     tour
 }
 
@@ -96,11 +97,10 @@ fn nodes_and_labs_work_on_linux_5_4() {
 }
 
 #[test]
+#[needs(Fuse, Namespaces)]
 fn the_error_without_the_fallback_names_the_call() {
-    let Some(env) = TestEnv::mountable() else { return };
-    if !can_unshare(User::Current) {
-        return;
-    }
+    let env = TestEnv::mountable();
+    require_namespaces(User::Current);
 
     let mut run = env.command("run -- true");
     let output = imitate(Kernel::Linux4_18, run.env("UO2CB_FALLBACK", "never")).output().unwrap();
@@ -115,11 +115,10 @@ fn the_fallback_needs_no_seccomp_flag() {
 }
 
 #[test]
+#[needs(Fuse, Namespaces)]
 fn an_inherited_seccomp_listener_selects_the_fallback() {
-    let Some(env) = TestEnv::mountable() else { return };
-    if !can_unshare(User::Current) {
-        return;
-    }
+    let env = TestEnv::mountable();
+    require_namespaces(User::Current);
 
     let labs = Labs { env };
     assert_eq!(ok(add_seccomp_listener(&mut tour(&labs))), TOUR_OUTPUT);
@@ -131,10 +130,8 @@ fn an_inherited_seccomp_listener_selects_the_fallback() {
 #[test]
 #[ignore = "host tier: slow"]
 fn a_lab_has_network_namespaces_under_an_inherited_seccomp_listener() {
-    let Some(env) = TestEnv::mountable() else { return };
-    if !can_unshare(User::Current) {
-        return;
-    }
+    let env = TestEnv::mountable();
+    require_namespaces(User::Current);
 
     let labs = Labs { env };
     let steps = "uo2cb lab up --mode user --nodes 2 --net namespaces --die-with-parent >/dev/null
@@ -146,14 +143,10 @@ fn a_lab_has_network_namespaces_under_an_inherited_seccomp_listener() {
 #[test]
 #[ignore = "host tier: needs strace"]
 fn symlink_targets_resolve_without_the_mount_id_of_statx() {
-    let Some(env) = TestEnv::mountable() else { return };
-    if !can_unshare(User::Current) {
-        return;
-    }
+    let env = TestEnv::mountable();
+    require_namespaces(User::Current);
 
-    if !has_file("/usr/bin/strace", "an old statx(2)") {
-        return;
-    }
+    require_file("/usr/bin/strace");
     env.write("links", include_str!("old_kernels/links.sh"));
 
     // Sets stx_mask to STATX_BASIC_STATS, stx_blksize to 4096 and stx_attributes to 0.
@@ -190,9 +183,8 @@ fn each_denied_call_is_replaced_or_named() {
 #[test]
 #[ignore = "host tier: needs python3-pytest"]
 fn the_demos_and_the_checks_work_on_old_kernels() {
-    if !has_file(PYTHON, "the examples") || !can_unshare(User::Current) {
-        return;
-    }
+    require_file(PYTHON);
+    require_namespaces(User::Current);
 
     // test_tool.py listens on a fixed address of the host. Other tests of the fallback take the same lock.
     let steps = format!(

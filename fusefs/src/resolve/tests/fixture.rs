@@ -15,8 +15,8 @@ use fuser::{
 };
 
 use uo2cb_core::Caller;
+use uo2cb_test_support::Need;
 use uo2cb_test_support::poll::TIMEOUT;
-use uo2cb_test_support::skip;
 
 use crate::type_conversion::default_attr;
 
@@ -116,10 +116,7 @@ fn attributes(ino: u64) -> Option<FileAttr> {
 /// Runs the current test again in a child process with its own mount namespace. Returns true in that child,
 /// which should run the test body. Returns false in the original process, whose test should then return.
 pub(super) fn in_own_mount_namespace() -> bool {
-    if let Err(why) = std::fs::File::options().read(true).write(true).open("/dev/fuse") {
-        skip(&format!("the resolver with a FUSE mount: /dev/fuse: {why}"));
-        return false;
-    }
+    Need::Fuse.require();
     rerun_unshared(&["-m", "--propagation", "private"])
 }
 
@@ -138,11 +135,7 @@ pub(super) fn rerun_unshared(options: &[&str]) -> bool {
         command.args((!rustix::process::geteuid().is_root()).then_some("--map-root-user")).args(options);
         command
     };
-    let probe = unshare().arg("true").output().expect("unshare");
-    if !probe.status.success() {
-        skip(&format!("the resolver in other namespaces: {}", String::from_utf8_lossy(&probe.stderr).trim()));
-        return false;
-    }
+    Need::Namespaces.require();
 
     // In a user namespace, root cannot access the checkout of another user, as under `sudo cargo test`.
     let dir = tempfile::tempdir().expect("a directory");

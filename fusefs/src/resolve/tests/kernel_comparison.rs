@@ -96,6 +96,7 @@ fn compare_random_targets(
 }
 
 #[test]
+#[uo2cb_test_needs::needs(Fuse, Namespaces)]
 fn agrees_with_the_kernel() {
     let Some(served) = MountedTree::in_own_namespace() else { return };
     let resolver = served.resolver();

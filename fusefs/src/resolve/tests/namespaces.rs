@@ -7,6 +7,7 @@ use super::super::{Failure, MountId, Resolver};
 use super::fixture::{CLUSTER, MountedTree, N1, NODE, REGION, Tree, in_own_mount_namespace, rerun_unshared};
 
 #[test]
+#[uo2cb_test_needs::needs(Fuse, Namespaces)]
 fn caller_in_another_mount_namespace() {
     let Some(served) = MountedTree::in_own_namespace() else { return };
     assert_eq!(served.script(r#"ln -sT "$M/cluster/c/node/n1" "$L""#), Ok(N1));
@@ -15,6 +16,7 @@ fn caller_in_another_mount_namespace() {
 }
 
 #[test]
+#[uo2cb_test_needs::needs(Fuse, Namespaces)]
 fn bind_mount_of_the_whole_tree() {
     let Some(served) = MountedTree::in_own_namespace() else { return };
     let resolve = |rest: &str| served.script(&format!(r#"mount --bind "$M" "$O"; {rest}"#));
@@ -25,6 +27,7 @@ fn bind_mount_of_the_whole_tree() {
 }
 
 #[test]
+#[uo2cb_test_needs::needs(Fuse, Namespaces)]
 fn bind_mount_of_a_subdirectory() {
     let Some(served) = MountedTree::in_own_namespace() else { return };
     let resolve = |rest: &str| served.script(&format!(r#"mount --bind "$M/cluster/c" "$O"; {rest}"#));
@@ -41,6 +44,7 @@ fn bind_mount_of_a_subdirectory() {
 }
 
 #[test]
+#[uo2cb_test_needs::needs(Fuse, Namespaces)]
 fn bind_mount_of_an_attribute() {
     let Some(served) = MountedTree::in_own_namespace() else { return };
     let script = r#"touch "$O/f"; mount --bind "$M/cluster/c/node/n1/num" "$O/f"; ln -sT "$O/f" "$L""#;
@@ -48,6 +52,7 @@ fn bind_mount_of_an_attribute() {
 }
 
 #[test]
+#[uo2cb_test_needs::needs(Fuse, Namespaces)]
 fn stacked_mounts() {
     let Some(served) = MountedTree::in_own_namespace() else { return };
     // The bind mount covers the root of a tmpfs, so `..` leaves both mounts.
@@ -58,6 +63,7 @@ fn stacked_mounts() {
 }
 
 #[test]
+#[uo2cb_test_needs::needs(Fuse, Namespaces)]
 fn covered_mount_point() {
     let Some(served) = MountedTree::in_own_namespace() else { return };
     // Create the link through a bind mount, because the original mount point is covered.
@@ -82,6 +88,7 @@ fn covered_mount_point() {
 }
 
 #[test]
+#[uo2cb_test_needs::needs(Fuse, Namespaces)]
 fn mount_inside_the_tree() {
     let Some(served) = MountedTree::in_own_namespace() else { return };
     let resolve = |target: &str| {
@@ -116,6 +123,7 @@ fn chroot() {
 }
 
 #[test]
+#[uo2cb_test_needs::needs(Fuse, Namespaces)]
 fn chroot_into_the_tree() {
     let Some(served) = MountedTree::in_own_namespace() else { return };
     let resolve = |root: &str, target: &str| {
@@ -136,6 +144,7 @@ fn chroot_into_the_tree() {
 }
 
 #[test]
+#[uo2cb_test_needs::needs(Fuse, Namespaces)]
 fn caller_in_another_pid_namespace() {
     let Some(served) = MountedTree::in_own_namespace() else { return };
     let resolve = |inner: &str| served.script(&format!(r#"exec unshare -pf --mount-proc sh -ec '{inner}'"#));
@@ -147,6 +156,7 @@ fn caller_in_another_pid_namespace() {
 /// The resolver runs in its own user namespace, so it lacks permission to inspect callers outside that
 /// namespace. /proc stands in for the mounted tree, because the root of /proc also has inode number 1.
 #[test]
+#[uo2cb_test_needs::needs(Namespaces)]
 fn caller_whose_proc_links_are_inaccessible() {
     if !rerun_unshared(&["-U"]) {
         return;
@@ -164,6 +174,7 @@ fn caller_whose_proc_links_are_inaccessible() {
 /// The mount point is in sysfs, where nothing can be renamed. Only a mount or an unmount can change where its
 /// path leads.
 #[test]
+#[uo2cb_test_needs::needs(Fuse, Namespaces)]
 fn fast_path_notices_mount_table_changes() {
     if !in_own_mount_namespace() {
         return;

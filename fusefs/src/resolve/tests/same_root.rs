@@ -15,6 +15,7 @@ fn join(mount: &Path, rest: &[u8]) -> Vec<u8> {
 }
 
 #[test]
+#[uo2cb_test_needs::needs(Fuse, Namespaces)]
 fn absolute_targets() {
     let Some(served) = MountedTree::in_own_namespace() else { return };
     let cases: &[(&[u8], Result<u64, Failure>)] = &[
@@ -54,6 +55,7 @@ fn absolute_targets() {
 }
 
 #[test]
+#[uo2cb_test_needs::needs(Fuse, Namespaces)]
 fn name_and_path_lengths_are_limited() {
     let Some(served) = MountedTree::in_own_namespace() else { return };
     let node = join(&served.mount, b"/cluster/c/node/");
@@ -71,6 +73,7 @@ fn name_and_path_lengths_are_limited() {
 /// A target that passes through the directory of the new symlink must resolve without a deadlock. The kernel
 /// keeps that directory locked during symlink(2).
 #[test]
+#[uo2cb_test_needs::needs(Fuse, Namespaces)]
 fn target_through_the_locked_directory_does_not_deadlock() {
     let Some(served) = MountedTree::in_own_namespace() else { return };
     let region = served.mount.join("cluster/c/heartbeat/R");
@@ -89,6 +92,7 @@ fn target_through_the_locked_directory_does_not_deadlock() {
 }
 
 #[test]
+#[uo2cb_test_needs::needs(Fuse, Namespaces)]
 fn at_most_forty_symlinks_are_followed() {
     let Some(served) = MountedTree::in_own_namespace() else { return };
     let out = &served.outside;
@@ -104,6 +108,7 @@ fn at_most_forty_symlinks_are_followed() {
 }
 
 #[test]
+#[uo2cb_test_needs::needs(Fuse, Namespaces)]
 fn proc_self_refers_to_the_caller() {
     let Some(served) = MountedTree::in_own_namespace() else { return };
     let node = served.mount.join("cluster/c/node");
@@ -118,6 +123,7 @@ fn proc_self_refers_to_the_caller() {
 }
 
 #[test]
+#[uo2cb_test_needs::needs(Fuse, Namespaces)]
 fn caller_with_pid_0_or_exited_caller() {
     let Some(served) = MountedTree::in_own_namespace() else { return };
     let resolver = served.resolver();
@@ -136,6 +142,7 @@ fn caller_with_pid_0_or_exited_caller() {
 }
 
 #[test]
+#[uo2cb_test_needs::needs(Fuse, Namespaces)]
 fn caller_may_be_a_secondary_thread() {
     let Some(served) = MountedTree::in_own_namespace() else { return };
     let resolver = served.resolver();
@@ -154,6 +161,7 @@ fn caller_may_be_a_secondary_thread() {
 
 /// The fast path must notice when a directory in the mount point's path is renamed.
 #[test]
+#[uo2cb_test_needs::needs(Fuse, Namespaces)]
 fn fast_path_notices_a_renamed_ancestor() {
     let Some(served) = MountedTree::in_own_namespace() else { return };
     let resolver = served.resolver();
@@ -179,6 +187,7 @@ fn fast_path_notices_a_renamed_ancestor() {
 }
 
 #[test]
+#[uo2cb_test_needs::needs(Fuse, Namespaces)]
 fn fast_path_ignores_other_entries_of_an_ancestor() {
     let Some(served) = MountedTree::in_own_namespace() else { return };
     let resolver = served.resolver();

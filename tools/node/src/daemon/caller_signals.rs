@@ -251,9 +251,7 @@ mod tests {
     #[test]
     #[ignore = "host tier: needs root, to join groups"]
     fn signals_of_a_caller_in_many_groups() {
-        if !rustix::process::geteuid().is_root() {
-            return uo2cb_test_support::skip("signals of a caller in many groups: only root can join them");
-        }
+        assert!(rustix::process::geteuid().is_root(), "this test needs root");
         let groups = (1_000_000..1_001_000).map(|group: u32| group.to_string()).collect::<Vec<_>>().join(",");
         let mut child = std::process::Command::new("setpriv");
         let mut child = child.args(["--groups", &groups, "sleep", "60"]).spawn().unwrap();

@@ -327,9 +327,7 @@ mod tests {
     #[test]
     #[ignore = "host tier: needs root, for real-time priority"]
     fn workers_inherit_the_priority_of_the_heartbeat_thread() {
-        if let Err(why) = thread::spawn(|| raise(0)).join().unwrap() {
-            return uo2cb_test_support::skip(&format!("real-time priority: {why}"));
-        }
+        thread::spawn(|| raise(0)).join().unwrap().expect("this test needs real-time priority");
         REALTIME.store(true, Ordering::Relaxed);
         let policies = |kind| spawn("test", kind, policies).unwrap().join().unwrap();
         assert_eq!(policies(ThreadKind::Monitor), (libc::SCHED_RR, libc::SCHED_OTHER));

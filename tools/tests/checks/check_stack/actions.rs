@@ -20,7 +20,7 @@ fn each_effect_hits_a_fence_and_a_call() {
     ];
 
     in_parallel(2, &cases, |(step, text)| {
-        let Some(labs) = labs_with_long_silence(&[]) else { return };
+        let labs = labs_with_long_silence(&[]);
         let steps = format!("0s recover\n0s {step}\n1s pause n3 for 15s");
         replay(&labs, &steps, "--keep --timeout 120s -- ./stack.py", 0);
         assert_contains_all(&labs.read("check/replay/merged.log"), &[text, "fence: n3 killed by n"]);
@@ -32,7 +32,7 @@ fn each_effect_hits_a_fence_and_a_call() {
 #[ignore = "host tier: needs python3"]
 fn a_fence_completes_although_its_victim_reboots_immediately() {
     let patch = include_str!("patches/hang-at-shutdown.patch");
-    let Some(labs) = labs_with_example(User::Current, &[patch]) else { return };
+    let labs = labs_with_example(User::Current, &[patch]);
 
     replay(&labs, "0s stop n3 for 0.1s", "--keep --timeout 60s -- ./stack.py", 0);
 
@@ -44,7 +44,7 @@ fn a_fence_completes_although_its_victim_reboots_immediately() {
 #[test]
 #[ignore = "host tier: needs python3"]
 fn a_seed_finds_a_stack_that_dies_while_it_fences() {
-    let Some(labs) = labs_with_example(User::Current, &[NO_FALSE_TIMEOUTS, PENDING_FENCE]) else { return };
+    let labs = labs_with_example(User::Current, &[NO_FALSE_TIMEOUTS, PENDING_FENCE]);
 
     let options = "--seed 1 --faults kill-stack-at-call --detection-time 4s --timeout 10s --no-minimize";
     let (report, _) = labs.expect_exit(&format!("lab check {options} -- ./stack.py"), 1);
@@ -59,9 +59,7 @@ fn a_seed_finds_a_stack_that_dies_while_it_fences() {
 #[test]
 #[ignore = "host tier: needs python3"]
 fn a_symlink_is_recognized_by_its_target() {
-    let Some(labs) = labs_with_example(User::Current, &[NO_FALSE_TIMEOUTS, EARLY_ANNOUNCEMENT]) else {
-        return;
-    };
+    let labs = labs_with_example(User::Current, &[NO_FALSE_TIMEOUTS, EARLY_ANNOUNCEMENT]);
     let report =
         replay(&labs, "0s slow-call n1 before symlink-peer 5s\n1s kill n3 for 0.1s", "-- ./stack.py", 1);
     assert_contains_all(&report, &["fault: n1 waits 5000 ms before symlink of a peer"]);
@@ -70,7 +68,7 @@ fn a_symlink_is_recognized_by_its_target() {
 #[test]
 #[ignore = "host tier: needs python3"]
 fn other_node_numbers_expose_a_stack_that_derives_them_from_names() {
-    let Some(labs) = labs_with_long_silence(&[NUMBER_FROM_NAME]) else { return };
+    let labs = labs_with_long_silence(&[NUMBER_FROM_NAME]);
     replay(&labs, "0s kill-stack n1", "--timeout 120s -- ./stack.py", 0);
 
     labs.write("schedule", labs.read("schedule").replace("kill-stack n1", "renumber"));
@@ -84,7 +82,7 @@ fn other_node_numbers_expose_a_stack_that_derives_them_from_names() {
 #[ignore = "host tier: needs python3"]
 fn a_node_must_survive_a_request_to_leave_a_busy_region() {
     let patch = include_str!("patches/groups-self-fence-at-busy-leave.patch");
-    let Some(labs) = labs_with_groups(&[patch]) else { return };
+    let labs = labs_with_groups(&[patch]);
 
     // These are the steps of the seed's trial of a busy leave.
     let trial = "--regions 1 --seed 1 --only-faults 2002,2003 --detection-time 2s";
@@ -99,7 +97,7 @@ fn a_node_must_survive_a_request_to_leave_a_busy_region() {
 #[ignore = "host tier: needs python3"]
 fn a_wait_at_an_action_outlasts_a_slow_rejoin() {
     let patch = include_str!("patches/late-unlink-after-fence.patch");
-    let Some(labs) = labs_with_example(User::Current, &[patch]) else { return };
+    let labs = labs_with_example(User::Current, &[patch]);
 
     let options = "--seed 2 --only-faults 2002,2003 --detection-time 3s --reboot-delay 100ms --timeout 120s";
     let (report, _) = labs.expect_exit(&format!("lab check {options} -- ./stack.py"), 1);

@@ -7,7 +7,7 @@ use super::fixture::{
 use crate::common::{User, assert_contains_all};
 
 fn assert_example_passes(user: User, options: &str) {
-    let Some(labs) = labs_with_example(user, &[]) else { return };
+    let labs = labs_with_example(user, &[]);
 
     let output = labs.ok(&format!("lab check --runs 2 --jobs 2 --timeout 120s {options} -- ./stack.py"));
 
@@ -30,7 +30,7 @@ fn assert_example_passes(user: User, options: &str) {
 #[test]
 #[ignore = "host tier: needs python3"]
 fn example_stack_passes_a_partition_into_groups() {
-    let Some(labs) = labs_with_example(User::Current, &[]) else { return };
+    let labs = labs_with_example(User::Current, &[]);
     labs.ok("lab check --nodes 5 --seed 1 --faults partition-groups --detection-time 2s --timeout 120s --keep -- ./stack.py");
     assert_contains_all(&labs.read("check/1/merged.log"), &["fault: partition n", " <-> others\n"]);
 }
@@ -58,7 +58,7 @@ fn example_stack_passes_without_root() {
 #[ignore = "host tier: needs python3"]
 fn node_boots_only_after_its_shutdown_completes() {
     let patch = include_str!("patches/slow-shutdown.patch");
-    let Some(labs) = labs_with_example(User::Current, &[patch]) else { return };
+    let labs = labs_with_example(User::Current, &[patch]);
     labs.ok("lab check --seed 1 --faults stop --max-concurrent-faults 1 --no-minimize -- ./stack.py");
 }
 
@@ -72,7 +72,7 @@ fn correct_stack_passes_the_schedules_of_the_buggy_stacks() {
     cases.dedup_by_key(|(schedule, _)| schedule.clone());
 
     in_parallel(PARALLEL_LABS, &cases, |(schedule, timeout)| {
-        let Some(labs) = labs_with_example(User::Current, &[NO_FALSE_TIMEOUTS]) else { return };
+        let labs = labs_with_example(User::Current, &[NO_FALSE_TIMEOUTS]);
         assert_replay(&labs, "stack.py", schedule, *timeout, None);
     });
 }

@@ -16,7 +16,7 @@ const REBOOT_NOT_TESTED: &str = "guideline \"Mark a rebooted node as down, then 
 #[ignore = "host tier: needs python3"]
 fn a_reboot_within_the_timeout_counts_as_tested() {
     let patch = include_str!("patches/very-long-silence.patch");
-    let Some(labs) = labs_with_example(User::Current, &[patch]) else { return };
+    let labs = labs_with_example(User::Current, &[patch]);
 
     let output = labs.ok(&format!("{CHECK_REBOOTS} -- ./stack.py"));
 
@@ -27,7 +27,7 @@ fn a_reboot_within_the_timeout_counts_as_tested() {
 #[test]
 #[ignore = "host tier: needs python3"]
 fn a_reboot_is_not_tested_if_the_stack_starts_after_the_timeout() {
-    let Some(labs) = labs_with_example(User::Current, &[]) else { return };
+    let labs = labs_with_example(User::Current, &[]);
     let script = "#!/bin/sh\n[ -e /run/stack.json ] || sleep 10\nexec ./stack.py\n";
     create_executable::script(&labs.path("late-stack"), script);
 
@@ -42,7 +42,7 @@ fn a_reboot_is_not_tested_if_the_stack_starts_after_the_timeout() {
 #[test]
 #[ignore = "host tier: waits 20 s for a progress line"]
 fn a_progress_line_gives_the_deadline() {
-    let Some(labs) = labs_with_shell_stack("exec sleep 999") else { return };
+    let labs = labs_with_shell_stack("exec sleep 999");
 
     let report = replay(&labs, "", "--timeout 22s -- ./stack.sh", 3);
 
@@ -52,7 +52,7 @@ fn a_progress_line_gives_the_deadline() {
 #[test]
 #[ignore = "host tier: needs python3"]
 fn the_last_line_names_the_unavailable_faults() {
-    let Some(labs) = labs_with_example(User::Current, &[NO_FALSE_TIMEOUTS]) else { return };
+    let labs = labs_with_example(User::Current, &[NO_FALSE_TIMEOUTS]);
     let mut check =
         labs.command("lab check --seed 1 --only-faults none --faults available --junit r.xml -- ./stack.py");
 

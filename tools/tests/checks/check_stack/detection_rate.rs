@@ -29,9 +29,7 @@ fn table() {
 
 fn row(buggy: &BuggyStack, first: u64) -> String {
     let prefix = format!("| {} | {} |", buggy.guideline, buggy.name);
-    let Some(labs) = labs_with_example(User::Current, &[&buggy.patch]) else {
-        return format!("{prefix} skipped |");
-    };
+    let labs = labs_with_example(User::Current, &[&buggy.patch]);
 
     let mut detection_time = String::new();
     for (seed, run) in (first..).zip(1..=MAX_RUNS) {

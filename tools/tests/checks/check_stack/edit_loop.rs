@@ -3,7 +3,6 @@
 use std::fs;
 use std::process::Stdio;
 
-use rustix::process::{Pid, Signal, kill_process};
 use uo2cb::protocol::CheckResult;
 use uo2cb_test_support::create_executable;
 use uo2cb_test_support::poll::until;
@@ -24,7 +23,7 @@ fn saved_reproducers(labs: &Labs) -> usize {
 #[test]
 #[ignore = "host tier: needs python3"]
 fn a_known_failure_is_replayed_until_it_passes() {
-    let Some(labs) = labs_with_example(User::Current, &[NO_FENCING]) else { return };
+    let labs = labs_with_example(User::Current, &[NO_FENCING]);
     let check = |options: &str, status| labs.expect_exit(&format!("{CHECK} {options} -- ./stack.py"), status);
 
     let (report, _) = check("--no-minimize --fail-fast --junit r.xml", 1);
@@ -53,7 +52,7 @@ fn a_known_failure_is_replayed_until_it_passes() {
 #[test]
 #[ignore = "host tier: needs python3"]
 fn a_saved_reproducer_is_minimized_by_the_next_full_check() {
-    let Some(labs) = labs_with_example(User::Current, &[NO_FENCING]) else { return };
+    let labs = labs_with_example(User::Current, &[NO_FENCING]);
     let check = "lab check --nodes 2 --runs 1 --faults pause --detection-time 4s";
     labs.expect_exit(&format!("{check} --no-minimize -- ./stack.py"), 1);
 
@@ -68,7 +67,7 @@ fn a_saved_reproducer_is_minimized_by_the_next_full_check() {
 #[test]
 #[ignore = "host tier: needs python3"]
 fn a_missed_deadline_without_steps_quotes_the_stack_and_is_not_minimized() {
-    let Some(labs) = labs_with_example(User::Current, &[NO_FALSE_TIMEOUTS]) else { return };
+    let labs = labs_with_example(User::Current, &[NO_FALSE_TIMEOUTS]);
     let misspelled =
         labs.read("stack.py").replace(r#"["uo2cb", "lab", "kill", node]"#, r#"["sh", "-c", "fence_typo"]"#);
     create_executable::script(&labs.path("stack.py"), &misspelled);
@@ -82,7 +81,7 @@ fn a_missed_deadline_without_steps_quotes_the_stack_and_is_not_minimized() {
 #[test]
 #[ignore = "host tier: needs python3"]
 fn the_minimizer_shares_the_jobs() {
-    let Some(labs) = labs_with_example(User::Current, &[NO_FENCING]) else { return };
+    let labs = labs_with_example(User::Current, &[NO_FENCING]);
     let mut check =
         labs.command("lab check --jobs 2 --runs 4 --faults pause --detection-time 2s -- ./stack.py");
     let mut check = KillOnDrop(check.stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap());
@@ -104,7 +103,7 @@ fn the_minimizer_shares_the_jobs() {
 #[test]
 #[ignore = "host tier: needs python3"]
 fn a_stack_that_starts_slowly_can_act_after_its_restart() {
-    let Some(labs) = labs_with_example(User::Current, &[NO_FALSE_TIMEOUTS]) else { return };
+    let labs = labs_with_example(User::Current, &[NO_FALSE_TIMEOUTS]);
     let relink = "#!/bin/sh
         if [ -e /run/started ]; then sleep 2; rm /sys/kernel/config/cluster/c/heartbeat/R/n1; fi
         touch /run/started

@@ -18,7 +18,7 @@ const LOOP: &str = "n3 fenced itself after each of ";
 #[test]
 #[ignore = "host tier: needs python3"]
 fn a_loop_fails_or_is_kept_with_a_warning() {
-    let Some(labs) = labs_with_example(User::Current, &[NO_FALSE_TIMEOUTS]) else { return };
+    let labs = labs_with_example(User::Current, &[NO_FALSE_TIMEOUTS]);
     create_executable::script(&labs.path("stack.sh"), STACK);
     labs.write("schedule", SCHEDULE);
 
@@ -36,7 +36,7 @@ fn a_loop_fails_or_is_kept_with_a_warning() {
 #[test]
 #[ignore = "host tier: needs python3"]
 fn a_loop_during_a_fault_of_other_nodes_is_only_a_warning() {
-    let Some(labs) = labs_with_example(User::Current, &[NO_FALSE_TIMEOUTS]) else { return };
+    let labs = labs_with_example(User::Current, &[NO_FALSE_TIMEOUTS]);
     create_executable::script(&labs.path("stack.sh"), STACK);
     labs.write("schedule", format!("{SCHEDULE}0s delay n1 1ms for 60s"));
 

@@ -21,10 +21,10 @@ fn each_fault_of_the_fence_device_tells_a_broken_stack_from_a_correct_one() {
 
     in_parallel(3, &cases, |&(fault, patch, rule)| {
         let steps = format!("0s {fault} for 15s\n{PAUSE}");
-        let Some(broken) = labs_with_long_silence(&[patch]) else { return };
+        let broken = labs_with_long_silence(&[patch]);
         assert_contains_all(&replay(&broken, &steps, "-- ./stack.py", 1), &[rule, "fault: fence device "]);
 
-        let Some(correct) = labs_with_long_silence(&[]) else { return };
+        let correct = labs_with_long_silence(&[]);
         replay(&correct, &steps, "-- ./stack.py", 0);
     });
 }
@@ -33,7 +33,7 @@ fn each_fault_of_the_fence_device_tells_a_broken_stack_from_a_correct_one() {
 #[ignore = "host tier: needs python3"]
 fn a_failed_fence_names_its_requester() {
     let patch = include_str!("patches/fence-status-ignored.patch");
-    let Some(labs) = labs_with_long_silence(&[patch]) else { return };
+    let labs = labs_with_long_silence(&[patch]);
 
     let report = replay(&labs, &format!("0s fence-fails for 15s\n{PAUSE}"), "-- ./stack.py", 1);
 
@@ -48,7 +48,7 @@ fn a_failed_fence_names_its_requester() {
 #[ignore = "host tier: needs python3"]
 fn a_stack_may_use_a_delayed_kill() {
     let patch = include_str!("patches/delayed-fence.patch");
-    let Some(labs) = labs_with_long_silence(&[patch]) else { return };
+    let labs = labs_with_long_silence(&[patch]);
     replay(&labs, PAUSE, "-- ./stack.py", 0);
 }
 
@@ -70,7 +70,7 @@ fn a_node_that_leaves_under_a_mount_must_be_fenced() {
     ];
 
     in_parallel(3, &cases, |&(patch, status, expected)| {
-        let Some(labs) = labs_with_example(User::Current, &[NO_FALSE_TIMEOUTS, patch]) else { return };
+        let labs = labs_with_example(User::Current, &[NO_FALSE_TIMEOUTS, patch]);
         let report = replay(&labs, "2s term-stack n2", "-- ./stack.py", status);
         assert_contains_all(&report, &[expected]);
     });
@@ -81,7 +81,7 @@ fn a_node_that_leaves_under_a_mount_must_be_fenced() {
 #[ignore = "host tier: needs python3"]
 fn a_fence_without_a_fault_is_reported() {
     let patch = include_str!("patches/needless-fence.patch");
-    let Some(labs) = labs_with_long_silence(&[patch]) else { return };
+    let labs = labs_with_long_silence(&[patch]);
     // The helper never answers, so the run lasts until the deadline.
     create_executable::script(
         &labs.path("helper"),
@@ -108,7 +108,7 @@ fn a_fence_without_a_fault_is_reported() {
 #[ignore = "host tier: needs python3"]
 fn the_schedule_in_the_manual_finds_a_new_session_that_is_mistaken_for_a_reboot() {
     let patch = include_str!("patches/new-session-is-reboot.patch");
-    let Some(labs) = labs_with_long_silence(&[patch]) else { return };
+    let labs = labs_with_long_silence(&[patch]);
     let page = include_str!("../../../../docs/reference/schedule-files.md");
     let (_, rest) = page.split_once("<<END\n").unwrap();
     let (schedule, _) = rest.split_once("END\n").unwrap();

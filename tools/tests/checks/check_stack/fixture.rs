@@ -7,8 +7,8 @@ use uo2cb::protocol::CheckResult;
 use uo2cb_test_support::create_executable;
 
 use super::patch::apply_patches;
-use crate::common::labs::{Labs, can_unshare};
-use crate::common::{PYTHON, User, has_file};
+use crate::common::labs::{Labs, require_namespaces};
+use crate::common::{PYTHON, User, require_file};
 
 /// The number of labs that a test with many cases runs in parallel. .config/nextest.toml has the same number.
 pub(super) const PARALLEL_LABS: usize = 4;
@@ -40,27 +40,25 @@ pub(super) fn in_parallel<T: Sync>(jobs: usize, items: &[T], work: impl Fn(&T) +
     });
 }
 
-/// Applies `patches` to the example stack and saves the result as `stack.py`. Returns `None` if the test cannot
-/// run on this host.
-pub(super) fn labs_with_example(user: User, patches: &[&str]) -> Option<Labs> {
-    let labs = Labs::of(user)?;
-    if !has_file(PYTHON, "a stack in Python") || !can_unshare(user) {
-        return None;
-    }
+/// Applies `patches` to the example stack and saves the result as `stack.py`.
+pub(super) fn labs_with_example(user: User, patches: &[&str]) -> Labs {
+    let labs = Labs::of(user);
+    require_file(PYTHON);
+    require_namespaces(user);
 
     let example = fs::read_to_string(EXAMPLE_STACK).unwrap();
     create_executable::script(&labs.path("stack.py"), &apply_patches(&example, patches));
-    Some(labs)
+    labs
 }
 
 pub(crate) fn patched_example(patches: &[&str]) -> String {
     apply_patches(&fs::read_to_string(EXAMPLE_STACK).unwrap(), patches)
 }
 
-pub(super) fn labs_with_shell_stack(script: &str) -> Option<Labs> {
-    let labs = Labs::with_namespaces(User::Current)?;
+pub(super) fn labs_with_shell_stack(script: &str) -> Labs {
+    let labs = Labs::with_namespaces(User::Current);
     create_executable::script(&labs.path("stack.sh"), &format!("#!/bin/sh\n{script}\n"));
-    Some(labs)
+    labs
 }
 
 /// The deadline for a stack that must violate `rule`. It is short only if it must expire.

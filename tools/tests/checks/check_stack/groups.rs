@@ -16,10 +16,10 @@ use crate::common::{User, assert_contains_all};
 const EXAMPLE: &str = include_str!("stacks/groups.py");
 const SLOW_LEAVE: &str = include_str!("patches/groups-slow-leave.patch");
 
-pub(super) fn labs_with_groups(patches: &[&str]) -> Option<Labs> {
-    let labs = labs_with_example(User::Current, &[])?;
+pub(super) fn labs_with_groups(patches: &[&str]) -> Labs {
+    let labs = labs_with_example(User::Current, &[]);
     create_executable::script(&labs.path("groups.py"), &apply_patches(EXAMPLE, patches));
-    Some(labs)
+    labs
 }
 
 #[test]
@@ -35,7 +35,7 @@ fn all_bug_patches_apply_to_the_example() {
 #[test]
 #[ignore = "host tier: needs python3"]
 fn group_example_stack_passes() {
-    let Some(labs) = labs_with_groups(&[]) else { return };
+    let labs = labs_with_groups(&[]);
     let result: CheckResult =
         labs.json("lab check --json --regions 2 --runs 3 --jobs 2 --timeout 120s -- ./groups.py");
 
@@ -50,7 +50,7 @@ fn group_example_stack_passes() {
 #[test]
 #[ignore = "host tier: needs python3"]
 fn a_delayed_leave_is_minimized_and_recurs() {
-    let Some(labs) = labs_with_groups(&[SLOW_LEAVE]) else { return };
+    let labs = labs_with_groups(&[SLOW_LEAVE]);
 
     let check = "lab check --regions 1 --seed 15 --detection-time 8s";
     let (report, _) = labs.expect_exit(&format!("{check} -- ./groups.py --timeout 10"), 1);
@@ -86,18 +86,18 @@ fn wrong_answers_and_leftovers_are_detected() {
     ];
 
     in_parallel(PARALLEL_LABS, &cases, |&(rule, patch)| {
-        let Some(labs) = labs_with_groups(&[NO_FALSE_TIMEOUTS, patch]) else { return };
+        let labs = labs_with_groups(&[NO_FALSE_TIMEOUTS, patch]);
         assert_replay(&labs, "groups.py", "leave", timeout_secs(rule), Some(rule));
     });
 
-    let Some(correct) = labs_with_groups(&[NO_FALSE_TIMEOUTS]) else { return };
+    let correct = labs_with_groups(&[NO_FALSE_TIMEOUTS]);
     assert_replay(&correct, "groups.py", "leave", timeout_secs("leave-failure"), None);
 }
 
 #[test]
 #[ignore = "host tier: needs python3"]
 fn a_dead_node_must_be_removed_from_a_second_region() {
-    let Some(labs) = labs_with_example(User::Current, &[NO_FALSE_TIMEOUTS]) else { return };
+    let labs = labs_with_example(User::Current, &[NO_FALSE_TIMEOUTS]);
     let second = labs.read("stack.py").replace("PORT = 7000", "PORT = 7001").replace("stack.json", "a.json");
     labs.write("a.py", apply_patches(&second, &[include_str!("bugs/stack/never-removes-a-link.patch")]));
     create_executable::script(
@@ -118,7 +118,7 @@ touch $UO2CB_NODE.$UO2CB_SEED
 until [ -e n1.5 ] && [ -e n2.5 ]; do sleep 0.1; done
 ln -s $c/node/$UO2CB_NODE $c/heartbeat/R/$UO2CB_NODE
 exec sleep 999"#;
-    let Some(labs) = labs_with_shell_stack(stack) else { return };
+    let labs = labs_with_shell_stack(stack);
 
     let options =
         "--nodes 2 --regions 1 --seed 5 --faults kill --detection-time 2s --timeout 10s --mount-helper false";
@@ -132,7 +132,7 @@ fn detection_table() {
     for patch in read_bugs("groups") {
         let name = header_field(&patch, "Bug");
         let kind = header_field(&patch, "Kind");
-        let Some(labs) = labs_with_groups(&[&patch]) else { return };
+        let labs = labs_with_groups(&[&patch]);
         let check = |options: &str| -> CheckResult {
             serde_json::from_slice(&labs.run(&format!("lab check --json {options} -- ./groups.py")).stdout)
                 .unwrap()

@@ -4,11 +4,12 @@ use std::fs;
 use std::time::{Duration, Instant};
 
 use super::fixture::{labs_with_example, labs_with_shell_stack, without_progress};
-use crate::common::{AS_NOBODY, User, assert_contains_all, expect_exit, is_root};
+use crate::common::{AS_NOBODY, User, assert_contains_all, expect_exit, require_root};
 
 #[test]
+#[needs(Fuse, Namespaces)]
 fn stack_that_does_not_start_is_inconclusive() {
-    let Some(labs) = labs_with_shell_stack("echo no such cluster") else { return };
+    let labs = labs_with_shell_stack("echo no such cluster");
     for (command, why) in [
         ("./stack.sh", "n3 is not a member of region R); stack output: no such cluster; see check/1"),
         ("./nothing", "run: ./nothing: No such file or directory"),
@@ -22,8 +23,9 @@ fn stack_that_does_not_start_is_inconclusive() {
 /// An inconclusive check must replace the files of an earlier check, which would otherwise look like its own
 /// result.
 #[test]
+#[needs(Fuse, Namespaces)]
 fn inconclusive_check_replaces_stale_results() {
-    let Some(labs) = labs_with_shell_stack("touch started") else { return };
+    let labs = labs_with_shell_stack("touch started");
     labs.write("file", "");
 
     for (command, why) in [
@@ -57,9 +59,10 @@ fn inconclusive_check_replaces_stale_results() {
 
 /// The stack fails only on n1, and the other nodes just wait for it. The message must quote n1's error.
 #[test]
+#[needs(Fuse, Namespaces)]
 fn error_of_a_crashed_stack_is_quoted() {
     let stack = "[ $UO2CB_NODE = n1 ] || { echo waits; exec sleep 1000; }\necho it cannot read x.conf\necho ends\nexit 1";
-    let Some(labs) = labs_with_shell_stack(stack) else { return };
+    let labs = labs_with_shell_stack(stack);
     let why = "; stack output: it cannot read x.conf; see check/1";
     labs.expect_error("lab check --seed 1 --junit tests.xml -- ./stack.sh", 3, why);
     assert_contains_all(&labs.read("tests.xml"), &["it cannot read x.conf"]);
@@ -70,11 +73,8 @@ fn error_of_a_crashed_stack_is_quoted() {
 #[test]
 #[ignore = "host tier: needs python3"]
 fn missing_namespaces_are_not_blamed_on_the_stack() {
-    let what = "lab check without namespaces";
-    let Some(labs) = labs_with_example(User::Nobody, &[]) else { return };
-    if !is_root(what) {
-        return;
-    }
+    let labs = labs_with_example(User::Nobody, &[]);
+    require_root();
 
     fs::create_dir(labs.path("root")).unwrap();
     let dir = labs.env.dir.path().display().to_string();

@@ -11,7 +11,7 @@ use crate::common::assert_contains_all;
 #[ignore = "host tier: needs python3"]
 fn a_join_race_is_minimized_to_a_schedule_that_passes_after_the_fix() {
     let patch = include_str!("patches/join-without-confirmation.patch");
-    let Some(labs) = labs_with_long_silence(&[patch]) else { return };
+    let labs = labs_with_long_silence(&[patch]);
     let options = "--seed 12 --faults kill,slow-call --detection-time 8s --jobs 4";
 
     let (report, _) = labs.expect_exit(&format!("lab check {options} -- ./stack.py"), 1);

@@ -4,20 +4,20 @@ use super::fixture::labs_with_example;
 use crate::common::{User, assert_contains_all};
 
 /// Runs the last trial of seed 2 on two nodes. The stack reacts to an expired lease with the Python `statement`.
-fn check_freeze(statement: &str, timeout: &str, status: i32) -> Option<String> {
+fn check_freeze(statement: &str, timeout: &str, status: i32) -> String {
     let lease = include_str!("patches/lease.patch").replace("return True", statement);
-    let labs = labs_with_example(User::Current, &[include_str!("patches/long-silence.patch"), &lease])?;
+    let labs = labs_with_example(User::Current, &[include_str!("patches/long-silence.patch"), &lease]);
 
     let steps = "--nodes 2 --seed 2 --only-faults 3002,3003 --detection-time 6s";
     let (report, _) =
         labs.expect_exit(&format!("lab check {steps} --timeout {timeout} -- ./stack.py"), status);
-    Some(report)
+    report
 }
 
 #[test]
 #[ignore = "host tier: needs python3"]
 fn a_stack_that_never_replaces_its_lease_fails() {
-    let Some(report) = check_freeze("return False", "20s", 1) else { return };
+    let report = check_freeze("return False", "20s", 1);
     assert_contains_all(&report, &["[dead-not-removed]", "n1 paused", "n2 paused", "crash: n"]);
     assert_eq!(report.matches(" fault: ").count(), 2, "{report}");
 }
@@ -32,7 +32,7 @@ fn a_stack_may_replace_its_lease() {
 #[test]
 #[ignore = "host tier: needs python3"]
 fn a_stack_may_fence_its_own_node_when_its_lease_expires() {
-    let Some(report) = check_freeze("time.sleep(3); return fence(ME)", "120s", 0) else { return };
+    let report = check_freeze("time.sleep(3); return fence(ME)", "120s", 0);
     assert!(!report.contains(" 0 nodes fenced"), "{report}");
 }
 
@@ -40,6 +40,6 @@ fn a_stack_may_fence_its_own_node_when_its_lease_expires() {
 #[test]
 #[ignore = "host tier: needs python3"]
 fn a_slow_fence_of_the_own_node_leaves_the_survivors_untested() {
-    let Some(report) = check_freeze("time.sleep(20); return fence(ME)", "60s", 0) else { return };
+    let report = check_freeze("time.sleep(20); return fence(ME)", "60s", 0);
     assert_contains_all(&report, &["not tested: the survivors of the final crash in seed 2, because "]);
 }

@@ -24,7 +24,7 @@ touch "$UO2CB_DATA/ready"
 until [ -e "$UO2CB_LAB/n1.data/ready" ] && [ -e "$UO2CB_LAB/n2.data/ready" ]; do sleep 0.1; done
 ln -s $c/node/$UO2CB_NODE $c/heartbeat/R/$UO2CB_NODE
 sleep 999"#;
-    let Some(labs) = labs_with_shell_stack(stack) else { return };
+    let labs = labs_with_shell_stack(stack);
 
     labs.expect_exit(
         "lab check --nodes 2 --seed 1 --only-faults none --timeout 5s --no-minimize -- ./stack.sh",
@@ -44,7 +44,7 @@ sleep 999"#;
 #[test]
 #[ignore = "host tier: needs python3"]
 fn faults_on_a_node_that_is_off_are_not_counted() {
-    let Some(labs) = labs_with_example(User::Current, &[NO_FALSE_TIMEOUTS]) else { return };
+    let labs = labs_with_example(User::Current, &[NO_FALSE_TIMEOUTS]);
     // A killed node is not off until its process has exited, which can take seconds on a busy host.
     let steps = "0s kill n2 for 20s
         10s kill n2 for 1s
@@ -71,7 +71,7 @@ fn faults_on_a_node_that_is_off_are_not_counted() {
 fn verdict_is_written_before_shrinking() {
     // A timeout during a slow start would violate another rule.
     let patch = include_str!("patches/no-fencing-once-joined.patch");
-    let Some(labs) = labs_with_example(User::Current, &[patch]) else { return };
+    let labs = labs_with_example(User::Current, &[patch]);
 
     let mut check = labs.command(
         "lab check --json --runs 4 --detection-time 2s --faults partition --junit tests.xml -- ./stack.py",
@@ -104,7 +104,7 @@ fn verdict_is_written_before_shrinking() {
 #[test]
 #[ignore = "host tier: needs python3"]
 fn keep_option_retains_run_directories() {
-    let Some(labs) = labs_with_example(User::Current, &[NO_FALSE_TIMEOUTS]) else { return };
+    let labs = labs_with_example(User::Current, &[NO_FALSE_TIMEOUTS]);
 
     replay::replay(&labs, "0s recover", "--timeout 120s --keep -- ./stack.py", 0);
 
@@ -113,8 +113,9 @@ fn keep_option_retains_run_directories() {
 }
 
 #[test]
+#[needs(Fuse, Namespaces)]
 fn help_does_not_offer_a_lab_directory() {
-    let Some(labs) = Labs::with_namespaces(User::Current) else { return };
+    let labs = Labs::with_namespaces(User::Current);
     let help = labs.ok("lab check --help");
     assert!(!help.contains("--dir "), "each run has its own directory: {help}");
 }

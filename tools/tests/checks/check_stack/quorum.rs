@@ -12,7 +12,7 @@ const NO_QUORUM: &str = include_str!("patches/no-quorum.patch");
 #[test]
 #[ignore = "host tier: needs python3"]
 fn a_stack_without_quorum_fails_a_generated_trial_and_its_replay() {
-    let Some(labs) = labs_with_example(User::Current, &[NO_QUORUM]) else { return };
+    let labs = labs_with_example(User::Current, &[NO_QUORUM]);
     let options = "--seed 13 --faults partition,fence-slow --only-faults 2001,2002,2003 --detection-time 6s";
 
     let (output, _) = labs.expect_exit(&format!("lab check {options} -- ./stack.py"), 1);
@@ -30,7 +30,7 @@ fn a_stack_without_quorum_fails_a_generated_trial_and_its_replay() {
 #[test]
 #[ignore = "host tier: needs python3"]
 fn a_tiebreaker_may_let_the_isolated_node_win() {
-    let Some(labs) = labs_with_long_silence(&[include_str!("patches/tiebreaker.patch")]) else { return };
+    let labs = labs_with_long_silence(&[include_str!("patches/tiebreaker.patch")]);
 
     let checked = assert_replay(&labs, "stack.py", "isolation", 120, None);
 
@@ -40,7 +40,7 @@ fn a_tiebreaker_may_let_the_isolated_node_win() {
 #[test]
 #[ignore = "host tier: needs python3"]
 fn a_report_marks_the_last_recovery() {
-    let Some(labs) = labs_with_example(User::Current, &[NO_QUORUM]) else { return };
+    let labs = labs_with_example(User::Current, &[NO_QUORUM]);
     let steps = "0s loss n2 1% for 0.1s\n1s recover\n1s fence-slow 9s for 15s\n1s partition n3 for 16s";
 
     let report = replay(&labs, steps, "-- ./stack.py", 1);
@@ -56,7 +56,7 @@ fn a_report_marks_the_last_recovery() {
 #[test]
 #[ignore = "host tier: needs python3"]
 fn warns_if_only_the_minority_fences() {
-    let Some(labs) = labs_with_example(User::Current, &[NO_QUORUM]) else { return };
+    let labs = labs_with_example(User::Current, &[NO_QUORUM]);
 
     let report = replay(&labs, "0s partition-in n3 for 10s", "--json -- ./stack.py", 0);
 

@@ -23,7 +23,7 @@ fn replay(labs: &Labs, steps: &str, command: &str, status: i32) -> String {
 #[test]
 #[ignore = "host tier: needs python3"]
 fn a_correct_stack_passes() {
-    let Some(labs) = labs_with_groups(&[]) else { return };
+    let labs = labs_with_groups(&[]);
     let steps = "regions 1\n0s mount n1 V1 busy-leave for 2s\n0s mount n3 V1 for 1s\n";
     replay(&labs, steps, "--mount-helper ./groups.py -- ./renumber 0 ./groups.py --timeout 5", 0);
 }
@@ -31,7 +31,7 @@ fn a_correct_stack_passes() {
 #[test]
 #[ignore = "host tier: needs python3"]
 fn a_live_eviction_names_the_evicted_node() {
-    let Some(labs) = labs_with_long_silence(&[NO_FENCING]) else { return };
+    let labs = labs_with_long_silence(&[NO_FENCING]);
     let report = replay(&labs, "regions 0\n0s pause n3 for 15s\n", "-- ./renumber 11 ./stack.py", 1);
     assert_contains_all(&report, &["[live-eviction]", "removed n3 from region R"]);
 }

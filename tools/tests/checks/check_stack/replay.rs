@@ -24,27 +24,28 @@ pub(super) fn replay(labs: &Labs, steps: &str, arguments: &str, status: i32) -> 
 }
 
 /// `stack.py` with `patches`, and with a timeout that keeps a busy host from causing unintended fences.
-pub(super) fn labs_with_long_silence(patches: &[&str]) -> Option<Labs> {
+pub(super) fn labs_with_long_silence(patches: &[&str]) -> Labs {
     let long_silence = include_str!("patches/long-silence.patch");
     labs_with_example(User::Current, &[&[long_silence], patches].concat())
 }
 
 /// `groups.py` with a mount helper that first runs `script`.
-fn labs_with_helper(script: &str) -> Option<Labs> {
-    let labs = labs_with_groups(&[])?;
+fn labs_with_helper(script: &str) -> Labs {
+    let labs = labs_with_groups(&[]);
     create_executable::script(
         &labs.path("helper"),
         &format!("#!/bin/sh\n{script}\nexec ./groups.py \"$@\"\n"),
     );
-    Some(labs)
+    labs
 }
 
 const WITH_HELPER: &str = "--mount-helper ./helper -- ./groups.py --timeout 4";
 const IS_MEMBER: &str = "[ -L /sys/kernel/config/cluster/c/heartbeat/$2/$UO2CB_NODE ]";
 
 #[test]
+#[needs(Fuse, Namespaces)]
 fn bad_schedules_and_unknown_numbers_are_usage_errors() {
-    let Some(labs) = labs_with_shell_stack("touch started") else { return };
+    let labs = labs_with_shell_stack("touch started");
     let error = replay(&labs, "1s pause n4 for 1s", "-- ./stack.sh", 2);
     assert_eq!(error, "uo2cb: schedule: line 7: expected a node from n1 to n3, found `n4`\n");
 
@@ -64,15 +65,13 @@ fn bad_schedules_and_unknown_numbers_are_usage_errors() {
 #[test]
 #[ignore = "host tier: needs python3"]
 fn a_replay_makes_the_extra_requests() {
-    let Some(labs) = labs_with_helper(r#"[ "$1" = join ] || { ./groups.py "$@"; exit 0; }"#) else { return };
+    let labs = labs_with_helper(r#"[ "$1" = join ] || { ./groups.py "$@"; exit 0; }"#);
     assert_contains_all(
         &replay(&labs, "0s mount n1 V1 busy-leave for 1ms", WITH_HELPER, 1),
         &["[busy-leave]"],
     );
 
-    let Some(labs) = labs_with_helper(&format!("[ $1$2 != joinV1 ] || ! {IS_MEMBER} || exit 9")) else {
-        return;
-    };
+    let labs = labs_with_helper(&format!("[ $1$2 != joinV1 ] || ! {IS_MEMBER} || exit 9"));
     let report =
         replay(&labs, "0s mount n1 V1 repeated-join for 1s", &format!("--timeout 10s {WITH_HELPER}"), 1);
 
@@ -92,9 +91,7 @@ fn a_replay_makes_the_extra_requests() {
 #[test]
 #[ignore = "host tier: needs python3"]
 fn a_node_that_crashes_at_every_leave_fails() {
-    let Some(labs) = labs_with_helper(r#"[ "$1" = join ] || exec uo2cb lab kill "$UO2CB_NODE""#) else {
-        return;
-    };
+    let labs = labs_with_helper(r#"[ "$1" = join ] || exec uo2cb lab kill "$UO2CB_NODE""#);
     let options = format!("--ignore-rule needless-fence --reboot-delay 100ms {WITH_HELPER}");
     let report = replay(&labs, "0s mount n1 V1 busy-leave for 1s", &options, 1);
     assert_contains_all(
@@ -108,7 +105,7 @@ fn a_node_that_crashes_at_every_leave_fails() {
 #[ignore = "host tier: needs python3"]
 fn a_stack_may_remember_its_regions() {
     let patch = include_str!("patches/groups-remembered-regions.patch");
-    let Some(labs) = labs_with_groups(&[patch]) else { return };
+    let labs = labs_with_groups(&[patch]);
     let steps = "0s mount n1 V1 for 9s\n0s mount n3 V1\n8s kill n1 for 2s";
     assert_contains_all(&replay(&labs, steps, "-- ./groups.py --timeout 4", 0), &["join latency: median "]);
 }
@@ -118,7 +115,7 @@ fn a_stack_may_remember_its_regions() {
 #[ignore = "host tier: needs python3"]
 fn a_crash_during_a_busy_leave_exposes_a_stale_symlink() {
     let patch = include_str!("patches/groups-stale-symlink.patch");
-    let Some(labs) = labs_with_groups(&[patch]) else { return };
+    let labs = labs_with_groups(&[patch]);
     let helper = "#!/bin/sh\n[ $1 = join ] || ! mkdir leaving || sleep 999\nexec ./groups.py \"$@\"\n";
     create_executable::script(&labs.path("helper"), helper);
 
@@ -130,7 +127,7 @@ fn a_crash_during_a_busy_leave_exposes_a_stale_symlink() {
 #[test]
 #[ignore = "host tier: needs python3"]
 fn a_replay_of_a_single_failing_join_fails() {
-    let Some(labs) = labs_with_long_silence(&[]) else { return };
+    let labs = labs_with_long_silence(&[]);
     let report = replay(&labs, "0s mount n1 V1", "--timeout 10s --mount-helper false -- ./stack.py", 1);
     assert_contains_all(&report, &["[join-failure]"]);
 }
@@ -138,7 +135,7 @@ fn a_replay_of_a_single_failing_join_fails() {
 #[test]
 #[ignore = "host tier: needs python3"]
 fn the_longest_schedule_can_be_replayed() {
-    let Some(labs) = labs_with_long_silence(&[]) else { return };
+    let labs = labs_with_long_silence(&[]);
     let steps = "0s fence-misreports for 1s\n".repeat(999) + "0s delay n1 1ms for 1s";
     let errors = replay(&labs, &steps, "-- ./stack.py", 3);
     assert_contains_all(&errors, &["the step `0s fence-misreports for 1s` never took full effect"]);
@@ -149,7 +146,7 @@ fn the_longest_schedule_can_be_replayed() {
 #[ignore = "host tier: needs python3"]
 fn a_join_must_not_wait_for_a_node_that_has_just_died() {
     let patch = include_str!("patches/groups-join-awaits-dead-node.patch");
-    let Some(labs) = labs_with_groups(&[patch]) else { return };
+    let labs = labs_with_groups(&[patch]);
     let report = replay(&labs, "0s mount n1 V1", "--timeout 20s -- ./groups.py --timeout 10", 1);
     assert_contains_all(&report, &["[join-failure]", "`join V1` on n2"]);
 }
@@ -157,7 +154,7 @@ fn a_join_must_not_wait_for_a_node_that_has_just_died() {
 #[test]
 #[ignore = "host tier: needs python3"]
 fn fail_fast_ends_the_runs_and_a_signal_prints_the_best_result() {
-    let Some(labs) = labs_with_long_silence(&[NO_FENCING]) else { return };
+    let labs = labs_with_long_silence(&[NO_FENCING]);
     // With this detection time, the time limit of the minimizer is longer than the limit of `until`.
     let options = "--runs 1000 --jobs 2 --fail-fast --detection-time 6s --faults pause";
     let mut check = labs.command(&format!("lab check {options} -- ./stack.py"));
@@ -182,7 +179,7 @@ fn fail_fast_ends_the_runs_and_a_signal_prints_the_best_result() {
 fn reports_and_logs_keep_the_end_of_much_output() {
     let stack =
         "[ $UO2CB_NODE = n2 ] || { seq -f 'debug: %01000.0f' 9000; echo 'fatal: why'; }; exec sleep 999";
-    let Some(labs) = labs_with_shell_stack(stack) else { return };
+    let labs = labs_with_shell_stack(stack);
     let mut check = labs.command("lab check --nodes 2 --seed 1 --timeout 60m -- ./stack.sh");
     let mut check = KillOnDrop(check.stderr(Stdio::null()).spawn().unwrap());
 

@@ -6,7 +6,7 @@ use uo2cb_test_support::create_executable;
 
 use super::patch::apply_patches;
 use crate::common::labs::Labs;
-use crate::common::{User, assert_contains_all, has_file, ok};
+use crate::common::{User, assert_contains_all, ok, require_file};
 
 const SCHEDULE: &str = "uo2cb-schedule 1
     nodes 2
@@ -19,10 +19,8 @@ const SCHEDULE: &str = "uo2cb-schedule 1
 #[test]
 #[ignore = "host tier: needs redis-server"]
 fn a_stack_with_leases_on_redis_passes() {
-    let Some(labs) = Labs::with_namespaces(User::Current) else { return };
-    if !has_file("/usr/bin/redis-server", "a stack with leases") {
-        return;
-    }
+    let labs = Labs::with_namespaces(User::Current);
+    require_file("/usr/bin/redis-server");
     create_executable::script(&labs.path("stack.py"), include_str!("lease_stack.py"));
     labs.write("schedule", SCHEDULE);
 
@@ -41,10 +39,8 @@ fn a_stack_with_leases_on_redis_passes() {
 #[test]
 #[ignore = "cluster tier: needs corosync-qnetd"]
 fn two_nodes_of_corosync_with_a_quorum_device_pass() {
-    let Some(labs) = Labs::with_namespaces(User::Current) else { return };
-    if !has_file("/usr/bin/corosync-qnetd", "a quorum device") {
-        return;
-    }
+    let labs = Labs::with_namespaces(User::Current);
+    require_file("/usr/bin/corosync-qnetd");
     let example = fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/examples/corosync.sh")).unwrap();
     let stack = apply_patches(&example, &[include_str!("patches/quorum-device.patch")]);
     create_executable::script(&labs.path("stack.sh"), &stack);

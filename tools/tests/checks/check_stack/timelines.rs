@@ -25,7 +25,7 @@ fn assert_same_clock(block: &str, violation_time: &str, read: impl Fn(&str) -> S
 #[test]
 #[ignore = "host tier: needs python3"]
 fn the_timeline_shows_the_minimal_reproducer_and_links_to_the_full_run() {
-    let Some(labs) = labs_with_long_silence(&[NO_FENCING]) else { return };
+    let labs = labs_with_long_silence(&[NO_FENCING]);
 
     let output = labs.run(
         "lab check --seed 2 --detection-time 6s --faults partition --max-concurrent-faults 1 -- ./stack.py",

@@ -22,7 +22,7 @@ fn buggy_stacks_are_detected() {
     stacks.sort_by_key(|buggy| timeout_secs(&buggy.rule));
 
     in_parallel(PARALLEL_LABS, &stacks, |buggy| {
-        let Some(labs) = labs_with_example(User::Current, &[NO_FALSE_TIMEOUTS, &buggy.patch]) else { return };
+        let labs = labs_with_example(User::Current, &[NO_FALSE_TIMEOUTS, &buggy.patch]);
         let stack = buggy.name.replace(' ', "-");
         fs::rename(labs.path("stack.py"), labs.path(&stack)).unwrap();
 
@@ -63,7 +63,7 @@ touch "$OLDPWD/$UO2CB_NODE.ready"
 for node in $UO2CB_NODES; do until [ -e "$OLDPWD/$node.ready" ]; do sleep 0.1; done; done
 link "$UO2CB_NODE"
 exec sleep 1000"#;
-    let Some(labs) = labs_with_shell_stack(stack) else { return };
+    let labs = labs_with_shell_stack(stack);
 
     let check = format!("lab check --json --seed 1 --only-faults none --timeout 15s {options} -- ./stack.sh");
     let (output, _) = labs.expect_exit(&check, 1);
@@ -74,6 +74,7 @@ exec sleep 1000"#;
 }
 
 #[test]
+#[needs(Fuse, Namespaces)]
 fn detects_a_shell_stack_that_never_removes_a_link() {
     check_stack_that_never_removes_a_link("--no-minimize");
 }
@@ -91,7 +92,7 @@ fn detects_a_shell_stack_that_never_removes_a_link_with_the_minimizer() {
 #[ignore = "host tier: needs python3"]
 fn some_faults_outlast_the_failure_detection_time() {
     let patch = include_str!("patches/timeout-instead-of-fence.patch");
-    let Some(labs) = labs_with_example(User::Current, &[patch]) else { return };
+    let labs = labs_with_example(User::Current, &[patch]);
 
     let options = "--json --runs 6 --jobs 4 --no-minimize --faults partition,pause";
     let output = labs.run(&format!("lab check {options} -- ./stack.py"));
@@ -109,7 +110,7 @@ fn some_faults_outlast_the_failure_detection_time() {
 #[ignore = "host tier: needs python3"]
 fn stack_exit_with_status_125_is_a_violation() {
     let patch = include_str!("patches/exit-125.patch");
-    let Some(labs) = labs_with_example(User::Current, &[NO_FALSE_TIMEOUTS, patch]) else { return };
+    let labs = labs_with_example(User::Current, &[NO_FALSE_TIMEOUTS, patch]);
 
     let output = labs.run("lab check --json --runs 1 -- ./stack.py");
 

@@ -30,10 +30,10 @@ echo 10.0.0.1 >c/node/n1/ipv4_address || undo
 echo 1 >c/node/n1/num || undo
 "#;
 
-fn labs_with_tool(tool: &str) -> Option<Labs> {
-    let labs = Labs::with_namespaces(User::Current)?;
+fn labs_with_tool(tool: &str) -> Labs {
+    let labs = Labs::with_namespaces(User::Current);
     create_executable::script(&labs.path("tool"), tool);
-    Some(labs)
+    labs
 }
 
 #[test]
@@ -102,7 +102,7 @@ fn assert_findings(result: &FailEachResult, rules: &[&str]) {
 #[test]
 #[ignore = "host tier: slow"]
 fn a_line_with_a_duration_is_compared() {
-    let Some(labs) = Labs::with_namespaces(User::Current) else { return };
+    let labs = Labs::with_namespaces(User::Current);
     for (error_path, rules) in [("mode=none", &["wrong-output"][..]), ("mode=disk", &[])] {
         let script =
             format!("t=0; mode=$(cat heartbeat_mode) || {{ t=1; {error_path}; }}; echo $mode, took $t s");
@@ -113,7 +113,7 @@ fn a_line_with_a_duration_is_compared() {
 #[test]
 #[ignore = "host tier: slow"]
 fn an_added_line_is_inconclusive_until_it_is_accepted() {
-    let Some(labs) = Labs::with_namespaces(User::Current) else { return };
+    let labs = Labs::with_namespaces(User::Current);
     let script = "mkdir c || { echo retrying; mkdir c; }";
 
     let result = FailEach::new(&labs).run(script);
@@ -128,8 +128,9 @@ fn an_added_line_is_inconclusive_until_it_is_accepted() {
 }
 
 #[test]
+#[needs(Fuse, Namespaces)]
 fn an_errno_that_a_write_cannot_return_is_refused() {
-    let Some(labs) = labs_with_tool(TOOL) else { return };
+    let labs = labs_with_tool(TOOL);
     labs.expect_error(
         "fail-each --errno EAGAIN -- ./tool",
         2,
@@ -149,7 +150,7 @@ macro_rules! broken_and_correct {
         #[test]
         $(#[$tier])?
         fn $test() {
-            let Some(labs) = Labs::with_namespaces(User::Current) else { return };
+            let labs = Labs::with_namespaces(User::Current);
             let fail_each = FailEach::new(&labs)$(.options($options))?$(.setup($setup))?;
 
             assert_findings(&fail_each.run($broken), &[$rule]);
@@ -161,12 +162,14 @@ macro_rules! broken_and_correct {
 // One pair for each rule and each kind of observation. The unit tests of the rules have the other cases.
 broken_and_correct! {
     // `undo` is not defined. The correct script only prints a message that resembles the shell's.
+    #[needs(Fuse, Namespaces)]
     a_shell_error_is_a_crash {
         rule: "crash",
         broken: "mkdir c || { undo; exit 1; }",
         correct: "mkdir c || { echo 'c: not found' >&2; exit 1; }",
     }
 
+    #[needs(Fuse, Namespaces)]
     an_ignored_write_to_sysfs_is_found {
         rule: "wrong-state",
         broken: "echo pcmk >/sys/fs/ocfs2/cluster_stack; true",
@@ -207,6 +210,7 @@ broken_and_correct! {
         correct: "rmdir c/node/old; mkdir c/node/old || { mkdir c/node/old; exit 1; }",
     }
 
+    #[needs(Fuse, Namespaces)]
     a_lock_file_is_a_leftover {
         rule: "leftovers",
         broken: "touch /var/lock/tool; mkdir c && rm /var/lock/tool",
@@ -256,7 +260,7 @@ fn a_failed_check_command_is_a_finding() {
             0/ | '2/mkdir cluster/c') ;;
             *) exit 1
         esac";
-    let Some(labs) = labs_with_tool(check_command) else { return };
+    let labs = labs_with_tool(check_command);
     let fail_each = FailEach::new(&labs).options("--check-command ./tool");
 
     assert_findings(&fail_each.run("mkdir c || exit 1"), &["check-command"]);
@@ -266,7 +270,7 @@ fn a_failed_check_command_is_a_finding() {
 #[test]
 #[ignore = "host tier: slow"]
 fn a_report_in_the_control_runs_is_listed_as_untested() {
-    let Some(labs) = Labs::with_namespaces(User::Current) else { return };
+    let labs = Labs::with_namespaces(User::Current);
     let report = "t.c:3:5: runtime error: load of null pointer";
 
     let result = FailEach::new(&labs).run(&format!("echo '{report}' >&2; mkdir c"));
@@ -276,8 +280,9 @@ fn a_report_in_the_control_runs_is_listed_as_untested() {
 }
 
 #[test]
+#[needs(Fuse, Namespaces)]
 fn a_tool_that_cleans_up_passes() {
-    let Some(labs) = labs_with_tool(TOOL) else { return };
+    let labs = labs_with_tool(TOOL);
     let checked = "checked: crash; hang; wrong-state; wrong-output; destruction; leftovers; partial-change\n";
     assert_contains_all(
         &labs.ok("fail-each --jobs 2 -- ./tool"),
@@ -287,12 +292,13 @@ fn a_tool_that_cleans_up_passes() {
 }
 
 #[test]
+#[needs(Fuse, Namespaces)]
 fn each_bug_is_reported_in_text_and_junit() {
     let tool = TOOL
         .replace("mkdir c || exit 1", "mkdir c || kill -SEGV $$")
         .replace("mkdir c/node/n1 || undo", "mkdir c/node/n1 || exit 1")
         .replace("/num || undo", "/num || true");
-    let Some(labs) = labs_with_tool(&tool) else { return };
+    let labs = labs_with_tool(&tool);
 
     let (report, verdict) = labs.expect_exit("fail-each --junit report.xml -- ./tool", 1);
 
@@ -313,7 +319,7 @@ fn each_bug_is_reported_in_text_and_junit() {
 #[test]
 #[ignore = "host tier: slow"]
 fn an_ignored_rule_is_reported_but_passes() {
-    let Some(labs) = Labs::with_namespaces(User::Current) else { return };
+    let labs = Labs::with_namespaces(User::Current);
     // The error path leaves the cluster behind and prints 9 MB.
     let script = "mkdir c; mkdir c/node/n || { yes | head -c 9000000; exit 4; }";
     let result = FailEach::new(&labs).options("--ignore-rule leftovers --calls mkdir:n").run(script);
@@ -342,7 +348,7 @@ fn assert_keys_are_documented(result: &FailEachResult) {
 #[test]
 #[ignore = "host tier: slow"]
 fn identical_findings_are_shown_once_and_can_be_ignored_by_call() {
-    let Some(labs) = labs_with_tool(&TOOL.replace("rmdir c/node/n1 c;", "")) else { return };
+    let labs = labs_with_tool(&TOOL.replace("rmdir c/node/n1 c;", ""));
 
     let (report, verdict) = labs.expect_exit("fail-each --junit report.xml -- ./tool", 1);
     assert_eq!(report.matches("left items behind").count(), 1, "{report}");
@@ -366,7 +372,7 @@ fn a_logged_traceback_is_a_note() {
     // The error path prints the first line of a Python traceback. The `!` makes it exit with 1.
     let tool =
         "#!/bin/sh\nmkdir /sys/kernel/config/cluster/c || ! echo 'Traceback (most recent call last):' >&2\n";
-    let Some(labs) = labs_with_tool(tool) else { return };
+    let labs = labs_with_tool(tool);
     let note = "note: call 1, mkdir cluster/c: the command printed \"Traceback";
     assert_contains_all(&labs.ok("fail-each -- ./tool"), &[note, "PASS"]);
 }
@@ -374,7 +380,7 @@ fn a_logged_traceback_is_a_note() {
 #[test]
 #[ignore = "host tier: slow"]
 fn the_printed_command_repeats_the_run() {
-    let Some(labs) = Labs::with_namespaces(User::Current) else { return };
+    let labs = Labs::with_namespaces(User::Current);
     let options = "--call-fault mkdir:node/*=delay:1ms";
     // The printed command must quote the apostrophe and the newline. It must also skip the setup's identical
     // `mkdir`, so its faults start at the second call (`@2`).
@@ -393,7 +399,7 @@ fn the_printed_command_repeats_the_run() {
 #[test]
 #[ignore = "host tier: slow, and depends on the user"]
 fn each_run_has_its_own_copy_of_a_sparse_disk() {
-    let Some(labs) = Labs::with_namespaces(User::Current) else { return };
+    let labs = Labs::with_namespaces(User::Current);
     let image = labs.path("disk");
     File::create(&image).unwrap().set_len(100 << 30).unwrap();
     let label = |path: &str| format!("echo label | dd of={path} conv=notrunc status=none");
@@ -408,8 +414,9 @@ fn each_run_has_its_own_copy_of_a_sparse_disk() {
 }
 
 #[test]
+#[needs(Fuse, Namespaces)]
 fn a_region_can_be_on_a_device() {
-    let Some(labs) = Labs::with_namespaces(User::Current) else { return };
+    let labs = Labs::with_namespaces(User::Current);
     labs.ok("format disk");
     let image = fs::read(labs.path("disk")).unwrap();
 
@@ -442,18 +449,20 @@ fn a_report_never_overwrites_a_disk() {
 }
 
 #[test]
+#[needs(Fuse, Namespaces)]
 fn a_leftover_is_found_whatever_tmpdir_is() {
     let tool = "#!/bin/sh\nwork=$(mktemp)\nmkdir /sys/kernel/config/cluster/c && rm $work";
-    let Some(labs) = labs_with_tool(tool) else { return };
+    let labs = labs_with_tool(tool);
 
     let (report, _) = expect_exit(labs.command("fail-each -- ./tool").env("TMPDIR", labs.path("")), 1);
     assert_contains_all(&report, &["left items behind: /run/tmp/"]);
 }
 
 #[test]
+#[needs(Fuse, Namespaces)]
 fn an_excused_removal_is_named() {
     let tool = "#!/bin/sh -e\ncd /sys/kernel/config/cluster/c/node; rmdir n2; mkdir n3";
-    let Some(labs) = labs_with_tool(tool) else { return };
+    let labs = labs_with_tool(tool);
 
     let report = labs.ok("fail-each --nodes n1=127.0.0.1,n2=127.0.0.2 --local n1 -- ./tool");
     assert_contains_all(
@@ -463,8 +472,9 @@ fn an_excused_removal_is_named() {
 }
 
 #[test]
+#[needs(Fuse, Namespaces)]
 fn a_users_directory_with_a_similar_name_is_kept() {
-    let Some(labs) = labs_with_tool(TOOL) else { return };
+    let labs = labs_with_tool(TOOL);
     labs.create_dirs(&["tmp", "tmp/uo2cb-fail-each-report"]);
     labs.write("tmp/uo2cb-fail-each-report/monday.xml", "mine");
     File::open(labs.path("tmp/uo2cb-fail-each-report"))
@@ -478,30 +488,33 @@ fn a_users_directory_with_a_similar_name_is_kept() {
 }
 
 #[test]
+#[needs(Fuse, Namespaces)]
 fn modules_unloaded_and_trace_work() {
     let tool = "#!/bin/sh\nmodprobe ocfs2_nodemanager; mount -t configfs none /sys/kernel/config\n\
                 mkdir /sys/kernel/config/cluster/c\n";
-    let Some(labs) = labs_with_tool(tool) else { return };
+    let labs = labs_with_tool(tool);
     let (_, trace) = labs.expect_exit("fail-each --modules-unloaded --trace -- ./tool", 0);
     assert_contains_all(&trace, &["run with no fault\n", "mkdir cluster/c: injected fault"]);
 }
 
 #[test]
+#[needs(Fuse, Namespaces)]
 fn the_fallback_finds_a_leftover_file() {
     let tool = "#!/bin/sh\ntouch /run/busy; mkdir /sys/kernel/config/cluster/c && rm /run/busy\n";
-    let Some(labs) = labs_with_tool(tool) else { return };
+    let labs = labs_with_tool(tool);
     let (report, _) = expect_exit(labs.command("fail-each -- ./tool").env("UO2CB_FALLBACK", "force"), 1);
     assert_contains_all(&report, &["left items behind: /run/busy\n"]);
 }
 
 #[test]
+#[needs(Fuse, Namespaces)]
 fn no_path_leads_to_the_original_image() {
     let tool = "#!/bin/sh
         write() { echo x | dd of=$1 conv=notrunc status=none; }
         write dir/disk; write symlink; grep -q x dir/disk || exit
         mv dir moved && write moved/disk && mv moved dir
         mkdir /sys/kernel/config/cluster/c 2>/dev/null";
-    let Some(labs) = labs_with_tool(tool) else { return };
+    let labs = labs_with_tool(tool);
     fs::create_dir(labs.path("dir")).unwrap();
     fs::write(labs.path("dir/disk"), [0; 4096]).unwrap();
     symlink("dir/disk", labs.path("symlink")).unwrap();
@@ -525,7 +538,7 @@ fn no_path_leads_to_the_original_image() {
 #[test]
 #[ignore = "host tier: slow"]
 fn an_unused_fault_of_the_setup_command_does_not_pass() {
-    let Some(labs) = Labs::with_namespaces(User::Current) else { return };
+    let labs = Labs::with_namespaces(User::Current);
     let add_fault = |rule| format!("{} call-fault {rule}", env!("CARGO_BIN_EXE_uo2cb").replace(' ', "\\ "));
 
     let unused = FailEach::new(&labs).setup(&add_fault("rmdir:typo=EIO")).run("mkdir c");
@@ -538,7 +551,7 @@ fn an_unused_fault_of_the_setup_command_does_not_pass() {
 #[test]
 #[ignore = "host tier: slow"]
 fn estale_eintr_and_eexist_are_special_cases() {
-    let Some(labs) = Labs::with_namespaces(User::Current) else { return };
+    let labs = Labs::with_namespaces(User::Current);
 
     // The kernel retries after ESTALE, but the fault must still reach the command.
     let ignored = FailEach::new(&labs).options("--errno ESTALE").run("mkdir c; true");
@@ -558,7 +571,7 @@ fn estale_eintr_and_eexist_are_special_cases() {
 #[ignore = "host tier: slow"]
 fn an_endless_retry_is_a_hang() {
     let tool = "#!/bin/sh\nuntil mkdir /sys/kernel/config/cluster/c; do sleep 1; done\n";
-    let Some(labs) = labs_with_tool(tool) else { return };
+    let labs = labs_with_tool(tool);
     let (report, _) = labs.expect_exit("fail-each --timeout 20s -- ./tool", 1);
     assert_contains_all(&report, &["FAIL  call 1, mkdir cluster/c (lasting): hang: the command hung"]);
 }
@@ -566,7 +579,7 @@ fn an_endless_retry_is_a_hang() {
 #[test]
 #[ignore = "host tier: slow"]
 fn an_ignored_hang_hides_no_other_rule() {
-    let Some(labs) = Labs::with_namespaces(User::Current) else { return };
+    let labs = Labs::with_namespaces(User::Current);
     create_executable::script(&labs.path("verify"), "#!/bin/sh\n[ $UO2CB_EXIT_STATUS = 0 ]\n");
     let options = "--timeout 20s --ignore-rule hang --check-command ./verify";
     let result = FailEach::new(&labs).options(options).run("mkdir c || exec sleep 1000");
@@ -576,10 +589,11 @@ fn an_ignored_hang_hides_no_other_rule() {
 }
 
 #[test]
+#[needs(Fuse, Namespaces)]
 fn an_untested_command_does_not_pass() {
     // Calls `mkdir` only in its first run.
     let tool = "#!/bin/sh\n[ -e ran ] || { touch ran; mkdir /sys/kernel/config/cluster/c; }\n";
-    let Some(labs) = labs_with_tool(tool) else { return };
+    let labs = labs_with_tool(tool);
 
     for (arguments, error) in [
         ("-- true", "the command made no matching call"),
@@ -596,8 +610,9 @@ fn an_untested_command_does_not_pass() {
 }
 
 #[test]
+#[needs(Fuse, Namespaces)]
 fn invalid_arguments_are_usage_errors() {
-    let Some(labs) = Labs::with_namespaces(User::Current) else { return };
+    let labs = Labs::with_namespaces(User::Current);
 
     for (arguments, error) in [
         ("--errno hang -- true", "expected a name such as EIO"),
@@ -616,7 +631,7 @@ fn invalid_arguments_are_usage_errors() {
 #[test]
 #[ignore = "host tier: needs ocfs2-tools"]
 fn o2cb_register_cluster_is_tested() {
-    let Some(labs) = Labs::requiring("/usr/sbin/o2cb", "ocfs2-tools") else { return };
+    let labs = Labs::requiring("/usr/sbin/o2cb");
     let setup = "o2cb add-cluster c; o2cb add-node --ip 10.0.0.1 c n1";
     let mut command = labs.command("fail-each --hostname n1 --calls mkdir,write:* --setup-command");
     command.args([setup, "--", "o2cb", "register-cluster", "c"]);
@@ -631,7 +646,7 @@ fn o2cb_register_cluster_is_tested() {
 #[test]
 #[ignore = "host tier: slow"]
 fn a_rollback_that_needs_an_ignored_read_is_found() {
-    let Some(labs) = Labs::with_namespaces(User::Current) else { return };
+    let labs = Labs::with_namespaces(User::Current);
     // If the script ignores the failed read, it has no value to restore when `mkdir` fails too.
     let script = |on_error| {
         format!(

@@ -206,7 +206,7 @@ fn crashes(labs: &Labs, variables: &[(&str, &str)], scripts: &[String]) -> Vec<b
 #[test]
 #[ignore = "host tier: needs gcc, Go, Node.js, valgrind and zsh"]
 fn a_crash_fails_and_a_handled_error_passes() {
-    let Some(labs) = Labs::with_namespaces(User::Current) else { return };
+    let labs = Labs::with_namespaces(User::Current);
     let mut scripts = Vec::new();
     let mut expected = Vec::new();
     for runtime in &RUNTIMES {
@@ -245,7 +245,7 @@ fn a_crash_fails_and_a_handled_error_passes() {
 #[test]
 #[ignore = "host tier: needs gcc and Node.js"]
 fn the_users_own_settings_and_handlers_work() {
-    let Some(labs) = Labs::with_namespaces(User::Current) else { return };
+    let labs = Labs::with_namespaces(User::Current);
     labs.create_dirs(&["site"]);
     labs.write("site/sitecustomize.py", "import builtins; builtins.mine = 1");
     labs.write("mine.js", "global.mine = 1");
@@ -278,7 +278,7 @@ fn the_users_own_settings_and_handlers_work() {
 #[test]
 #[ignore = "host tier: needs gcc and valgrind"]
 fn memory_checkers_decide_as_in_a_direct_run() {
-    let Some(labs) = Labs::with_namespaces(User::Current) else { return };
+    let labs = Labs::with_namespaces(User::Current);
     labs.write("t.c", C);
     ok(&mut labs.shell(
         "leak='-DBUG=while (argc++ < 99) malloc(8)'
@@ -306,7 +306,7 @@ fn memory_checkers_decide_as_in_a_direct_run() {
 #[test]
 #[ignore = "host tier: slow"]
 fn reports_count_as_unseen_only_if_errors_reach_neither_stream() {
-    let Some(labs) = Labs::with_namespaces(User::Current) else { return };
+    let labs = Labs::with_namespaces(User::Current);
     for (redirection, is_unseen) in
         [("2>&1", false), ("2>/dev/null", true), ("2>log || ! echo failed, see the log", true)]
     {
@@ -321,7 +321,7 @@ fn reports_count_as_unseen_only_if_errors_reach_neither_stream() {
 #[test]
 #[ignore = "host tier: slow"]
 fn a_wrappers_default_takes_effect() {
-    let Some(labs) = Labs::with_namespaces(User::Current) else { return };
+    let labs = Labs::with_namespaces(User::Current);
     for (wrapper, is_limited) in [
         (r#"[ "${PYTHONPATH:-lib}" = lib ] || exit 127; mkdir c"#, true),
         (r#"mkdir "$(basename -- "${NODE_OPTIONS:-c}")""#, true),
@@ -342,7 +342,7 @@ fn a_wrappers_default_takes_effect() {
 #[test]
 #[ignore = "host tier: needs gcc"]
 fn a_sanitizer_exits_like_a_crash_unless_the_caller_has_chosen_a_status() {
-    let Some(labs) = Labs::with_namespaces(User::Current) else { return };
+    let labs = Labs::with_namespaces(User::Current);
     labs.write("t.c", C);
     ok(&mut labs.shell("gcc -o asan -fsanitize=address '-DBUG=char *p = malloc(1); p[1] = 0' t.c"));
     let scripts = ["exec ./asan crash".into(), "exec ./asan handle".into()];
@@ -361,7 +361,7 @@ fn a_sanitizer_exits_like_a_crash_unless_the_caller_has_chosen_a_status() {
 #[test]
 #[ignore = "host tier: slow"]
 fn a_pass_says_that_reports_may_be_hidden() {
-    let Some(labs) = Labs::with_namespaces(User::Current) else { return };
+    let labs = Labs::with_namespaces(User::Current);
     for (redirection, options, may_be_hidden) in
         [("", "", false), ("2>>tool.log", "", true), ("", "exitcode=99:log_path=asan", true)]
     {

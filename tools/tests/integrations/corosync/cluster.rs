@@ -9,8 +9,8 @@ use std::time::Duration;
 use uo2cb::protocol::{Event, Line};
 use uo2cb_test_support::poll::{until_every, until_some_every};
 
-use crate::common::labs::{Labs, can_unshare};
-use crate::common::{KillOnDrop, User, has_file};
+use crate::common::labs::{Labs, require_namespaces};
+use crate::common::{KillOnDrop, User, require_file};
 
 pub(crate) const ALL_NODES: &str = "n1 n2 n3";
 
@@ -33,22 +33,21 @@ pub(crate) struct Cluster {
     pub(crate) fence: &'static str,
 }
 
-pub(crate) fn can_run(user: User) -> bool {
-    has_file("/usr/sbin/corosync", "the Corosync bridge") && can_unshare(user)
+pub(crate) fn require_corosync(user: User) {
+    require_file("/usr/sbin/corosync");
+    require_namespaces(user);
 }
 
 impl Cluster {
     /// Starts three nodes with Corosync and waits for quorum. Starts no bridges.
-    pub(crate) fn start(user: User, fence: &'static str) -> Option<Self> {
+    pub(crate) fn start(user: User, fence: &'static str) -> Self {
         Self::start_with_nodes(3, user, fence)
     }
 
     /// `count` is 3, or 2 for a cluster with Corosync's `two_node` option.
-    pub(crate) fn start_with_nodes(count: usize, user: User, fence: &'static str) -> Option<Self> {
-        let labs = Labs::of(user)?;
-        if !can_run(user) {
-            return None;
-        }
+    pub(crate) fn start_with_nodes(count: usize, user: User, fence: &'static str) -> Self {
+        let labs = Labs::of(user);
+        require_corosync(user);
 
         labs.ok(&format!("lab up --nodes {count} --net namespaces --mode user"));
         let mut cluster = Self { labs, shells: (0..count).map(|_| None).collect(), user, fence };
@@ -56,7 +55,7 @@ impl Cluster {
             cluster.set_up_node(node);
         }
         cluster.wait_for_quorum();
-        Some(cluster)
+        cluster
     }
 
     pub(crate) fn wait_for_quorum(&mut self) {

@@ -22,7 +22,7 @@ impl Cluster {
 #[test]
 #[ignore = "cluster tier: needs Corosync"]
 fn errors_are_reported_in_one_line() {
-    let Some(mut cluster) = Cluster::start(User::Current, "confirm") else { return };
+    let mut cluster = Cluster::start(User::Current, "confirm");
     let cluster = &mut cluster;
     cluster.fails(
         "uo2cb bridge join R",
@@ -238,7 +238,7 @@ fn check_paused_corosync(cluster: &mut Cluster) {
 }
 
 fn check_access_denied(cluster: &mut Cluster) {
-    let Some(env) = TestEnv::for_nobody("access control of Corosync") else { return };
+    let env = TestEnv::for_nobody();
     env.ok("mount config --heartbeat-mode user");
     let dir = env.dir.path().display();
 

@@ -8,14 +8,15 @@ use uo2cb::protocol::CheckResult;
 use uo2cb_test_support::poll::until_every;
 
 use super::EXAMPLE;
-use super::cluster::{POLL_INTERVAL, can_run};
+use super::cluster::{POLL_INTERVAL, require_corosync};
 use crate::common::labs::Labs;
 use crate::common::{KillOnDrop, User, program, text, wait_for_exit};
 
 const WRAPPER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/integrations/corosync/example-tools");
 
-fn start_lab() -> Option<Labs> {
-    let labs = Labs::of(User::Current).filter(|_| can_run(User::Current))?;
+fn start_lab() -> Labs {
+    let labs = Labs::of(User::Current);
+    require_corosync(User::Current);
     fs::create_dir(labs.path("wrappers")).unwrap();
     fs::create_dir(labs.path("real")).unwrap();
     for (name, real) in [("uo2cb", program()), ("corosync", "/usr/sbin/corosync".into())] {
@@ -24,7 +25,7 @@ fn start_lab() -> Option<Labs> {
     }
 
     labs.ok("lab up --nodes 3 --net namespaces --mode user");
-    Some(labs)
+    labs
 }
 
 fn start_stack(labs: &Labs, node: u8) -> KillOnDrop {
@@ -46,7 +47,7 @@ fn wait_for_status(labs: &Labs, nodes: &[u8], expected: &str) {
 #[test]
 #[ignore = "cluster tier: needs Corosync"]
 fn only_a_crashed_member_is_fenced_and_only_once() {
-    let Some(labs) = start_lab() else { return };
+    let labs = start_lab();
     labs.write("slow-n3", "");
     let mut stacks = [1, 2, 3].map(|node| start_stack(&labs, node));
     wait_for_status(&labs, &[1, 2, 3], "R: up; links: n1, n2, n3\n");
@@ -69,7 +70,7 @@ fn only_a_crashed_member_is_fenced_and_only_once() {
 #[test]
 #[ignore = "cluster tier: needs Corosync"]
 fn only_a_majority_fences_an_absent_node_before_the_first_join() {
-    let Some(labs) = start_lab() else { return };
+    let labs = start_lab();
     let _stacks = [1, 2].map(|node| start_stack(&labs, node));
     wait_for_status(&labs, &[1, 2], "R: up; links: n1, n2\n");
     assert_eq!(labs.node(3).0, "killed");
@@ -87,7 +88,7 @@ fn only_a_majority_fences_an_absent_node_before_the_first_join() {
 #[test]
 #[ignore = "cluster tier: needs Corosync"]
 fn a_sigterm_to_the_script_alone_is_a_clean_leave() {
-    let Some(labs) = start_lab() else { return };
+    let labs = start_lab();
     let _peers = [1, 2].map(|node| start_stack(&labs, node));
     let script = r#"PATH=$PWD/real:/usr/sbin:/usr/bin:/sbin:/bin
         "$0" --mount /sys/kernel/config &
@@ -106,21 +107,22 @@ fn a_sigterm_to_the_script_alone_is_a_clean_leave() {
 
 /// Replays `steps` on the example with `uo2cb lab check`, which must pass. Returns the number of fenced nodes, which
 /// includes none for the final kill.
-fn fences_in_replay(steps: &str) -> Option<usize> {
-    let labs = Labs::of(User::Current).filter(|_| can_run(User::Current))?;
+fn fences_in_replay(steps: &str) -> usize {
+    let labs = Labs::of(User::Current);
+    require_corosync(User::Current);
     let header = "uo2cb-schedule 1\nnodes 3\nregions 0\nseed 1\ndetection-time 5s\nfinal-kill n3";
     labs.write("schedule", format!("{header}\n{steps}"));
     symlink(EXAMPLE, labs.path("corosync.sh")).unwrap();
 
     let result: CheckResult = labs.json("lab check --json --replay schedule --timeout 120s -- ./corosync.sh");
-    Some(result.fences)
+    result.fences
 }
 
 /// The fault `stop` sends SIGTERM to all processes together.
 #[test]
 #[ignore = "cluster tier: needs Corosync"]
 fn a_node_that_shuts_down_is_not_fenced() {
-    let Some(fences) = fences_in_replay("1s stop n3 for 5s") else { return };
+    let fences = fences_in_replay("1s stop n3 for 5s");
     assert_eq!(fences, 0);
 }
 

@@ -27,21 +27,21 @@ impl Cluster {
 }
 
 /// Only n3 is a member, and it has a consumer.
-fn start_cluster(options: &str) -> Option<Cluster> {
-    let mut cluster = Cluster::start(User::Current, "confirm")?;
+fn start_cluster(options: &str) -> Cluster {
+    let mut cluster = Cluster::start(User::Current, "confirm");
     create_executable::script(&cluster.labs.path("fence"), "#!/bin/sh\necho $1 >>fences\n");
     for node in 1..=3 {
         cluster.start_idle_bridge(node, options);
     }
     assert_eq!(cluster.on(3, "uo2cb bridge join R 2>&1"), "");
     cluster.hold(3);
-    Some(cluster)
+    cluster
 }
 
 #[test]
 #[ignore = "cluster tier: needs Corosync"]
 fn the_first_join_waits_for_the_fence_of_an_absent_member() {
-    let Some(mut cluster) = start_cluster("") else { return };
+    let mut cluster = start_cluster("");
     cluster.lab_command("pause 3");
 
     cluster.on(1, "uo2cb bridge join R --timeout 1s");
@@ -58,7 +58,7 @@ fn the_first_join_waits_for_the_fence_of_an_absent_member() {
 #[test]
 #[ignore = "cluster tier: needs Corosync"]
 fn the_first_join_waits_for_a_consumer_that_has_outlived_its_bridge() {
-    let Some(mut cluster) = start_cluster("") else { return };
+    let mut cluster = start_cluster("");
 
     for signal in ["KILL", "TERM"] {
         cluster.on(3, &format!("kill -{signal} $BRIDGE; wait $BRIDGE"));
@@ -78,7 +78,7 @@ fn the_first_join_waits_for_a_consumer_that_has_outlived_its_bridge() {
 #[test]
 #[ignore = "cluster tier: needs Corosync"]
 fn a_node_is_fenced_for_a_first_join_only_once_and_not_after_a_clean_stop() {
-    let Some(mut cluster) = start_cluster(FENCE_PEER) else { return };
+    let mut cluster = start_cluster(FENCE_PEER);
     cluster.on(3, "kill $HOLDER; wait $HOLDER; kill $BRIDGE; wait $BRIDGE; kill $COROSYNC; wait $COROSYNC");
 
     // Each new bridge learns of that stop from the other.
@@ -103,7 +103,7 @@ fn a_node_is_fenced_for_a_first_join_only_once_and_not_after_a_clean_stop() {
 #[test]
 #[ignore = "cluster tier: needs Corosync"]
 fn a_node_that_only_votes_does_not_block_the_first_join() {
-    let Some(mut cluster) = Cluster::start(User::Current, "confirm") else { return };
+    let mut cluster = Cluster::start(User::Current, "confirm");
     cluster.start_bridge(1);
     cluster.wait_for_status(1, "uo2cb bridge fenced n2,n3");
 

@@ -3,20 +3,20 @@
 use super::cluster::{ALL_NODES, Cluster};
 use crate::common::{User, assert_contains_all};
 
-fn start_cluster() -> Option<Cluster> {
-    let mut cluster = Cluster::start(User::Current, "confirm")?;
+fn start_cluster() -> Cluster {
+    let mut cluster = Cluster::start(User::Current, "confirm");
     for node in 1..=3 {
         cluster.start_bridge(node);
     }
     cluster.wait_for_links(&[1, 2, 3], ALL_NODES);
-    Some(cluster)
+    cluster
 }
 
 #[test]
 #[ignore = "cluster tier: needs Corosync"]
 fn a_leave_reaches_the_peers_before_corosync_can_be_stopped() {
     for leave in ["kill $BRIDGE; wait $BRIDGE", "uo2cb bridge leave R"] {
-        let Some(mut cluster) = start_cluster() else { return };
+        let mut cluster = start_cluster();
         cluster.hold(2);
         cluster.on(1, "kill -STOP $COROSYNC");
 
@@ -30,7 +30,7 @@ fn a_leave_reaches_the_peers_before_corosync_can_be_stopped() {
 #[test]
 #[ignore = "cluster tier: needs Corosync"]
 fn a_node_can_join_again_before_its_leave_is_delivered() {
-    let Some(mut cluster) = start_cluster() else { return };
+    let mut cluster = start_cluster();
     cluster.on(1, "kill -STOP $COROSYNC");
     cluster
         .on(3, "uo2cb bridge leave R & LEAVE=$!; until uo2cb bridge status | grep -q 'R: left'; do :; done");
@@ -47,7 +47,7 @@ fn a_node_can_join_again_before_its_leave_is_delivered() {
 #[test]
 #[ignore = "cluster tier: needs Corosync"]
 fn the_wait_for_a_stalled_ring_is_limited() {
-    let Some(mut cluster) = start_cluster() else { return };
+    let mut cluster = start_cluster();
     for node in 1..=3 {
         cluster.on(node, "sed -i 's/token: 1000/token: 300000/; /consensus/d' /etc/corosync/corosync.conf");
     }

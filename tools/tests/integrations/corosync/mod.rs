@@ -179,7 +179,7 @@ fn check_total_quorum_loss(cluster: &mut Cluster) {
 }
 
 fn run_failure_scenarios(user: User, fence: &'static str) {
-    let Some(mut cluster) = Cluster::start(user, fence) else { return };
+    let mut cluster = Cluster::start(user, fence);
     let cluster = &mut cluster;
     for node in 1..=3 {
         cluster.start_bridge(node);
@@ -291,7 +291,7 @@ fn failures_without_fencing_and_without_root() {
 #[test]
 #[ignore = "cluster tier: needs Corosync"]
 fn bridges_take_turns_until_the_fence_program_succeeds() {
-    let Some(mut cluster) = Cluster::start(User::Current, "confirm") else { return };
+    let mut cluster = Cluster::start(User::Current, "confirm");
     let program = "#!/bin/sh\n[ -e works ] || { echo no route; exit 1; }\necho $1 >>fences\n";
     uo2cb_test_support::create_executable::script(&cluster.labs.path("fence"), program);
     cluster.start_bridge(3);
@@ -329,10 +329,8 @@ fn bridges_take_turns_until_the_fence_program_succeeds() {
 #[test]
 #[ignore = "cluster tier: needs Corosync"]
 fn bridge_example_passes_the_stack_check() {
-    let Some(labs) = Labs::of(User::Current) else { return };
-    if !cluster::can_run(User::Current) {
-        return;
-    }
+    let labs = Labs::of(User::Current);
+    cluster::require_corosync(User::Current);
 
     // `wait=6s` is safe only if no node is paused for longer than 6 s. A fault lasts up to about three times
     // the `--detection-time` time. With `--detection-time 1500ms`, a pause therefore ends within about 4.5 s.
@@ -363,7 +361,7 @@ fn no_healthy_node_is_declared_down_while_a_partition_heals() {
     let heals = std::env::var("UO2CB_HEALS").ok().and_then(|heals| heals.parse().ok());
     let under_load = heals.is_some();
     let heals = heals.unwrap_or(2);
-    let Some(mut cluster) = Cluster::start(User::Current, "confirm") else { return };
+    let mut cluster = Cluster::start(User::Current, "confirm");
     for node in 1..=3 {
         cluster.start_bridge(node);
     }

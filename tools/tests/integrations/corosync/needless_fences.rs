@@ -8,8 +8,8 @@ use crate::common::{User, assert_contains_all};
 const OPTIONS: &str = "--region R --fence-peer ./fence";
 
 /// Starts three members whose fence device records each request and fails.
-fn start_cluster() -> Option<Cluster> {
-    let mut cluster = Cluster::start(User::Current, "confirm")?;
+fn start_cluster() -> Cluster {
+    let mut cluster = Cluster::start(User::Current, "confirm");
     create_executable::script(
         &cluster.labs.path("fence"),
         "#!/bin/sh\necho $UO2CB_NODE:$1 >>fences\nexit 1\n",
@@ -18,7 +18,7 @@ fn start_cluster() -> Option<Cluster> {
         cluster.start_bridge_with(node, OPTIONS);
     }
     cluster.wait_for_links(&[1, 2, 3], ALL_NODES);
-    Some(cluster)
+    cluster
 }
 
 fn stop(cluster: &mut Cluster, node: usize) {
@@ -28,7 +28,7 @@ fn stop(cluster: &mut Cluster, node: usize) {
 #[test]
 #[ignore = "cluster tier: needs Corosync"]
 fn a_reboot_replaces_a_fence_but_a_restart_of_the_bridge_does_not() {
-    let Some(mut cluster) = start_cluster() else { return };
+    let mut cluster = start_cluster();
     cluster.on(3, "kill -KILL $BRIDGE; wait $BRIDGE");
     cluster.start_bridge_with(3, OPTIONS);
     cluster.wait_for_log(3, "not up yet: the other nodes are waiting for a fence of this node");
@@ -46,7 +46,7 @@ fn a_reboot_replaces_a_fence_but_a_restart_of_the_bridge_does_not() {
 #[test]
 #[ignore = "cluster tier: needs Corosync"]
 fn a_resumed_node_does_not_fence_the_peers_that_have_left() {
-    let Some(mut cluster) = start_cluster() else { return };
+    let mut cluster = start_cluster();
     cluster.lab_command("pause 3");
     cluster.wait_for_log(1, "n3 is dead");
     cluster.on(1, "uo2cb bridge leave R");
@@ -62,7 +62,7 @@ fn a_resumed_node_does_not_fence_the_peers_that_have_left() {
 #[test]
 #[ignore = "cluster tier: needs Corosync"]
 fn a_clean_stop_outlasts_a_loss_of_quorum() {
-    let Some(mut cluster) = start_cluster() else { return };
+    let mut cluster = start_cluster();
     cluster.on(1, "uo2cb bridge leave R");
     stop(&mut cluster, 3);
     stop(&mut cluster, 2);
@@ -79,7 +79,7 @@ fn a_clean_stop_outlasts_a_loss_of_quorum() {
 #[test]
 #[ignore = "cluster tier: needs Corosync"]
 fn a_confirmation_before_quorum_counts_or_fails() {
-    let Some(mut cluster) = Cluster::start(User::Current, "confirm") else { return };
+    let mut cluster = Cluster::start(User::Current, "confirm");
     cluster.lab_command("kill 2");
     cluster.lab_command("kill 3");
     cluster.start_bridge(1);

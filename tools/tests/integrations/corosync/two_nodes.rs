@@ -11,14 +11,14 @@ use crate::common::User;
 /// Fences a node's storage, so the node keeps running. The test decides when that succeeds.
 const FENCE_PROGRAM: &str = "#!/bin/sh\nuntil [ -e fenced-$1 ]; do sleep 0.1; done\n";
 
-fn start_cluster(options: &'static str) -> Option<Cluster> {
-    let mut cluster = Cluster::start_with_nodes(2, User::Current, options)?;
+fn start_cluster(options: &'static str) -> Cluster {
+    let mut cluster = Cluster::start_with_nodes(2, User::Current, options);
     create_executable::script(&cluster.labs.path("fence"), FENCE_PROGRAM);
 
     cluster.start_bridge(1);
     cluster.start_bridge(2);
     cluster.wait_for_links(&[1, 2], "n1 n2");
-    Some(cluster)
+    cluster
 }
 
 fn partition_and_heal(cluster: &mut Cluster) {
@@ -31,7 +31,7 @@ fn partition_and_heal(cluster: &mut Cluster) {
 #[test]
 #[ignore = "cluster tier: needs Corosync"]
 fn with_fence_peer_the_fence_decides_which_node_survives() {
-    let Some(mut cluster) = start_cluster("confirm --fence-peer ./fence") else { return };
+    let mut cluster = start_cluster("confirm --fence-peer ./fence");
 
     for (survivor, victim) in [(1, 2), (2, 1)] {
         partition_and_heal(&mut cluster);
@@ -60,7 +60,7 @@ fn with_fence_peer_the_fence_decides_which_node_survives() {
 #[test]
 #[ignore = "cluster tier: needs Corosync"]
 fn without_fence_peer_one_node_gives_up_before_any_fence() {
-    let Some(mut cluster) = start_cluster("confirm") else { return };
+    let mut cluster = start_cluster("confirm");
 
     partition_and_heal(&mut cluster);
 

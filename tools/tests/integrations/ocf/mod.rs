@@ -7,7 +7,7 @@ use std::process::Command;
 
 use uo2cb_test_support::create_executable;
 
-use crate::common::{TestEnv, assert_contains_all, has_file, is_root, ok, text};
+use crate::common::{TestEnv, assert_contains_all, ok, require_file, require_root, text};
 
 const AGENT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/ocf/group");
 const MOCK_TOOLS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/integrations/ocf");
@@ -25,11 +25,9 @@ struct Node {
 }
 
 impl Node {
-    fn new() -> Option<Self> {
-        let env = TestEnv::mountable()?;
-        if !has_file(OCF_SHELLFUNCS, "the resource agent") {
-            return None;
-        }
+    fn new() -> Self {
+        let env = TestEnv::mountable();
+        require_file(OCF_SHELLFUNCS);
 
         let port = uo2cb_test_support::port::reserve();
         let nodes = format!("n1=127.0.0.1:{port},n2=127.0.0.2:{port},n3=127.0.0.3:{port}");
@@ -46,7 +44,7 @@ impl Node {
         create_executable::script(&env.path("tools/uo2cb"), &script);
         env.write("pid", "7");
         env.write("fencing", r#""fencing":[],"#);
-        Some(Self { env })
+        Self { env }
     }
 
     /// Returns the requests that the mock bridge has received since the last call.
@@ -104,7 +102,7 @@ const REQUIRE: &str = "OCF_RESKEY_require_stonith";
 #[test]
 #[ignore = "host tier: needs resource-agents"]
 fn the_agent_only_tells_the_bridge_to_join_and_leave() {
-    let Some(node) = Node::new() else { return };
+    let node = Node::new();
     assert_eq!(node.exit_status("monitor", &[]), OCF_NOT_RUNNING);
 
     node.ok("start", &[]);
@@ -129,7 +127,7 @@ fn the_agent_only_tells_the_bridge_to_join_and_leave() {
 #[test]
 #[ignore = "host tier: needs resource-agents"]
 fn a_stop_fails_unless_the_node_has_left() {
-    let Some(node) = Node::new() else { return };
+    let node = Node::new();
     node.ok("start", &[]);
 
     node.env.write("leave-status", "1");
@@ -147,7 +145,7 @@ fn a_stop_fails_unless_the_node_has_left() {
 #[test]
 #[ignore = "host tier: needs resource-agents"]
 fn region_name_is_normalized_as_by_ocfs2_tools() {
-    let Some(node) = Node::new() else { return };
+    let node = Node::new();
     let region = node.env.at("cluster/c/heartbeat/8F3C0D9A4B7E4C21A6D55E0B9C1F7A32");
     for uuid in ["8f3c0d9a-4b7e-4c21-a6d5-5e0b9c1f7a32", "8f3c0d9a4b7e4c21a6d55e0b9c1f7a32"] {
         let named = [("OCF_RESKEY_region", uuid), ("OCF_RESOURCE_INSTANCE", "other")];
@@ -161,7 +159,7 @@ fn region_name_is_normalized_as_by_ocfs2_tools() {
 #[test]
 #[ignore = "host tier: needs resource-agents"]
 fn errors_are_reported_in_one_line() {
-    let Some(node) = Node::new() else { return };
+    let node = Node::new();
     let other = node.env.at("cluster/c/heartbeat/other");
     fs::create_dir(&other).unwrap();
 
@@ -240,7 +238,7 @@ const VERSIONS: [&str; 4] = ["2.0.5", "2.1.5", "3.0.0", "3.0.2"];
 #[test]
 #[ignore = "host tier: needs resource-agents"]
 fn output_of_all_pacemaker_versions_is_parsed() {
-    let Some(node) = Node::new() else { return };
+    let node = Node::new();
     for version in VERSIONS {
         let version = ("VERSION", version);
         node.fails("start", &[version, ("STONITH", "false")], OCF_ERR_ARGS, FENCING_IS_OFF);
@@ -265,10 +263,8 @@ fn output_of_all_pacemaker_versions_is_parsed() {
 #[test]
 #[ignore = "cluster tier: needs Pacemaker"]
 fn fencing_property_is_evaluated_as_by_pacemaker() {
-    if !has_file("/usr/sbin/crm_mon", "Pacemaker's evaluation of its properties") {
-        return;
-    }
-    let Some(node) = Node::new() else { return };
+    require_file("/usr/sbin/crm_mon");
+    let node = Node::new();
     let cib = node.env.path("cib.xml");
     let file = ("CIB_file", cib.to_str().unwrap());
 
@@ -313,7 +309,7 @@ fn fencing_property_is_evaluated_as_by_pacemaker() {
 #[test]
 #[ignore = "host tier: needs resource-agents"]
 fn booleans_are_parsed_as_by_pacemaker() {
-    let Some(node) = Node::new() else { return };
+    let node = Node::new();
     let unique = "OCF_RESKEY_CRM_meta_globally_unique";
     let unfenced = ("STONITH", "false");
 
@@ -331,7 +327,7 @@ fn booleans_are_parsed_as_by_pacemaker() {
 #[test]
 #[ignore = "host tier: needs resource-agents"]
 fn regions_of_disk_heartbeat_are_left_alone() {
-    let Some(node) = Node::new() else { return };
+    let node = Node::new();
     node.env.ok("umount config");
     node.env.ok("mount config");
     node.env.create_disk_region().unwrap();
@@ -347,7 +343,7 @@ const MOCK_BRIDGE: &str = include_str!("mock_bridge.sh");
 #[test]
 #[ignore = "host tier: needs resource-agents"]
 fn a_start_needs_a_bridge_that_fences() {
-    let Some(node) = Node::new() else { return };
+    let node = Node::new();
     node.env.write("why", "no bridge is running");
     node.fails("start", &[], OCF_ERR_INSTALLED, "no bridge is running");
     node.ok("stop", &[]);
@@ -362,7 +358,7 @@ fn a_start_needs_a_bridge_that_fences() {
 #[test]
 #[ignore = "host tier: needs resource-agents"]
 fn a_node_has_not_joined_if_its_state_file_cannot_be_written() {
-    let Some(node) = Node::new() else { return };
+    let node = Node::new();
     node.env.create_dirs(&["state"]);
     symlink("/dev/full", node.env.path("state/uo2cb-group")).unwrap();
 
@@ -376,7 +372,7 @@ fn a_node_has_not_joined_if_its_state_file_cannot_be_written() {
 #[test]
 #[ignore = "host tier: needs resource-agents"]
 fn a_lost_bridge_fails_the_monitor_and_the_stop() {
-    let Some(node) = Node::new() else { return };
+    let node = Node::new();
     node.ok("start", &[]);
 
     node.env.write("why", "no bridge is running");
@@ -390,21 +386,21 @@ fn a_lost_bridge_fails_the_monitor_and_the_stop() {
 }
 
 /// Returns a node whose bridge has joined R and has been replaced by another. The region is empty.
-fn node_with_a_new_bridge() -> Option<Node> {
-    let node = Node::new()?;
+fn node_with_a_new_bridge() -> Node {
+    let node = Node::new();
     node.ok("start", &[]);
 
     node.env.unlink("n1");
     node.env.unlink("n2");
     node.env.write("pid", "8");
-    Some(node)
+    node
 }
 
 #[test]
 #[ignore = "host tier: needs resource-agents"]
 fn stop_succeeds_after_a_clean_leave_of_an_earlier_bridge() {
     for is_bridge_running in [true, false] {
-        let Some(node) = node_with_a_new_bridge() else { return };
+        let node = node_with_a_new_bridge();
         node.env.write("1.regions", r#"{"regions":["R2"]}"#);
         if !is_bridge_running {
             node.env.write("why", "no bridge is running");
@@ -433,7 +429,7 @@ fn stop_fails_without_evidence_of_a_clean_leave() {
     for leave_evidence in
         [link_of_a_peer, record_of_the_only_member, new_tree, failing_status, unreadable_record, empty_record]
     {
-        let Some(node) = node_with_a_new_bridge() else { return };
+        let node = node_with_a_new_bridge();
         leave_evidence(&node);
 
         // Pacemaker can repeat a stop, and the first one has removed an empty region.
@@ -448,7 +444,7 @@ fn stop_fails_without_evidence_of_a_clean_leave() {
 #[test]
 #[ignore = "host tier: needs resource-agents"]
 fn a_stop_ends_a_manual_join() {
-    let Some(node) = Node::new() else { return };
+    let node = Node::new();
     fs::create_dir(node.env.at("cluster/c/heartbeat/R")).unwrap();
     node.env.link("n1");
 
@@ -462,11 +458,10 @@ fn a_stop_ends_a_manual_join() {
 #[ignore = "cluster tier: needs Pacemaker"]
 fn agent_passes_ocf_tester() {
     let tester = "/usr/sbin/ocf-tester";
-    let what = "ocf-tester";
-    if !has_file(tester, what) || !has_file("/usr/bin/xmllint", what) || !is_root(what) {
-        return;
-    }
-    let Some(node) = Node::new() else { return };
+    require_file(tester);
+    require_file("/usr/bin/xmllint");
+    require_root();
+    let node = Node::new();
 
     // ocf-tester also runs the agent as the user `nobody`, so it must be world-readable.
     let dir = tempfile::tempdir().unwrap();

@@ -14,7 +14,7 @@ use uo2cb_test_support::create_executable;
 use uo2cb_test_support::poll::until_every;
 
 use crate::common::labs::Labs;
-use crate::common::{User, has_file, is_root, ok};
+use crate::common::{User, ok, require_file, require_root};
 
 const FILES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/integrations/ocf_pacemaker");
 const AGENT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/ocf/group");
@@ -195,22 +195,21 @@ fn summarize(line: Line) -> Option<String> {
     }
 }
 
-fn pacemaker_labs() -> Option<Labs> {
-    let what = "the resource agent under Pacemaker";
-    if !has_file("/usr/sbin/pacemakerd", what) || !has_file("/usr/sbin/corosync", what) || !is_root(what) {
-        return None;
-    }
+fn pacemaker_labs() -> Labs {
+    require_file("/usr/sbin/pacemakerd");
+    require_file("/usr/sbin/corosync");
+    require_root();
     Labs::with_namespaces(User::Current)
 }
 
-fn start_cluster() -> Option<Cluster> {
-    let mut cluster = Cluster::start(pacemaker_labs()?);
+fn start_cluster() -> Cluster {
+    let mut cluster = Cluster::start(pacemaker_labs());
     cluster.wait_until_all_are_online();
     for property in ["startup-fencing", "stop-all-resources"] {
         cluster.on(1, &format!("crm_attribute --type crm_config --name {property} --delete"));
     }
     cluster.expect_state("all start", [ALL, ALL, ALL]);
-    Some(cluster)
+    cluster
 }
 
 /// The expected state of a node: its heartbeat symlinks, and the events that its file system must receive.
@@ -228,7 +227,7 @@ const CLEAR_BANS: &str = "crm_resource --clear --resource groups";
 #[test]
 #[ignore = "cluster tier: needs Pacemaker"]
 fn nodes_leave_and_rejoin() {
-    let Some(mut cluster) = start_cluster() else { return };
+    let mut cluster = start_cluster();
 
     cluster.on(1, BAN_N3);
     cluster.expect_state("n3 is banned", [N3_LEFT, N3_LEFT, STOPPED]);
@@ -284,7 +283,7 @@ fn check_refused_starts(cluster: &mut Cluster) {
 #[test]
 #[ignore = "cluster tier: needs Pacemaker"]
 fn failed_nodes_are_unlinked_only_after_fencing() {
-    let Some(mut cluster) = start_cluster() else { return };
+    let mut cluster = start_cluster();
 
     cluster.delay_fences();
     cluster.labs.ok("lab kill 3");
@@ -310,7 +309,7 @@ fn failed_nodes_are_unlinked_only_after_fencing() {
 #[test]
 #[ignore = "cluster tier: needs Pacemaker"]
 fn a_node_that_gives_up_is_fenced() {
-    let Some(mut cluster) = start_cluster() else { return };
+    let mut cluster = start_cluster();
 
     // Kill the bridge on n3. The file system on n3 gets the event `n3 down` immediately, but the other nodes
     // wait until n3 is fenced. Pacemaker must therefore fence n3, and not treat its resource as cleanly
@@ -349,7 +348,7 @@ fn block_a_stop(cluster: &mut Cluster) {
 #[test]
 #[ignore = "cluster tier: needs Pacemaker"]
 fn a_blocked_stop_does_not_delay_the_unlink() {
-    let Some(mut cluster) = start_cluster() else { return };
+    let mut cluster = start_cluster();
     // On a busy host, Pacemaker runs only one action at a time, so the stop would block the fence.
     cluster.on(1, "crm_attribute --type crm_config --name load-threshold --update 10000%");
     let services = cluster.labs.path("services.xml");
@@ -362,12 +361,12 @@ fn a_blocked_stop_does_not_delay_the_unlink() {
 }
 
 /// No operation times out in this cluster, so only the bridge can end a deadlock.
-fn start_cluster_without_timeouts() -> Option<Cluster> {
-    let mut cluster = start_cluster()?;
+fn start_cluster_without_timeouts() -> Cluster {
+    let mut cluster = start_cluster();
     cluster.on(1, "crm_attribute --type crm_config --name load-threshold --update 10000%");
     cluster.on(1, "crm_attribute --type op_defaults --name timeout --update 1h");
     cluster.on(1, "crm_resource --wait");
-    Some(cluster)
+    cluster
 }
 
 const COUNT_FENCES: &str = "stonith_admin --history '*' --verbose --output-as=xml | grep -c '<fence_event '";
@@ -376,7 +375,7 @@ const COUNT_FENCES: &str = "stonith_admin --history '*' --verbose --output-as=xm
 #[test]
 #[ignore = "cluster tier: needs Pacemaker"]
 fn fence_peer_fences_a_node_that_crashes_during_a_standby() {
-    let Some(mut cluster) = start_cluster_without_timeouts() else { return };
+    let mut cluster = start_cluster_without_timeouts();
     let is_n3_dc = cluster.on(1, "crmadmin --dc_lookup --quiet").contains("n3");
     let (victim, survivors) = if is_n3_dc { (2, "n1 n3") } else { (3, "n1 n2") };
     cluster.labs.write("delay-unmount", "");
@@ -396,7 +395,7 @@ fn fence_peer_fences_a_node_that_crashes_during_a_standby() {
 #[test]
 #[ignore = "cluster tier: needs Pacemaker"]
 fn fence_peer_confirms_a_fence_while_a_monitor_blocks_the_executor() {
-    let Some(mut cluster) = start_cluster_without_timeouts() else { return };
+    let mut cluster = start_cluster_without_timeouts();
     let monitor = r#"<operations><op id="web-monitor" name="monitor" interval="1s"/>"#;
     let services =
         cluster.labs.read_or_empty("services.xml").replace("<operations>", monitor).replace('\n', "");
@@ -430,7 +429,7 @@ fn fence_peer_confirms_a_fence_while_a_monitor_blocks_the_executor() {
 #[test]
 #[ignore = "cluster tier: needs Pacemaker"]
 fn fence_peer_spares_a_node_that_restarts_in_standby() {
-    let Some(mut cluster) = start_cluster_without_timeouts() else { return };
+    let mut cluster = start_cluster_without_timeouts();
 
     cluster.on(1, "crm_standby --node n3 --update on; crm_resource --wait");
     cluster.expect_state("n3 is in standby", [N3_LEFT, N3_LEFT, STOPPED]);
@@ -447,7 +446,7 @@ fn fence_peer_spares_a_node_that_restarts_in_standby() {
 #[test]
 #[ignore = "cluster tier: needs Pacemaker"]
 fn fence_peer_spares_a_node_whose_bridge_restarts_in_maintenance_mode() {
-    let Some(mut cluster) = start_cluster_without_timeouts() else { return };
+    let mut cluster = start_cluster_without_timeouts();
     cluster.on(1, "crm_attribute --name maintenance-mode --update true; crm_resource --wait");
     cluster.on(3, "/usr/lib/ocf/resource.d/test/filesystem stop");
 
@@ -467,7 +466,7 @@ fn fence_peer_spares_a_node_whose_bridge_restarts_in_maintenance_mode() {
 #[test]
 #[ignore = "cluster tier: needs Pacemaker"]
 fn a_node_whose_pacemaker_restarts_last_keeps_its_link() {
-    let Some(mut cluster) = start_cluster() else { return };
+    let mut cluster = start_cluster();
     cluster.on(1, "crm_attribute --type rsc_defaults --name is-managed --update false; crm_resource --wait");
     for num in 1..=3 {
         cluster.on(num, "stop_pacemaker");
@@ -492,7 +491,7 @@ fn a_node_whose_pacemaker_restarts_last_keeps_its_link() {
 #[test]
 #[ignore = "cluster tier: needs Pacemaker"]
 fn a_crash_in_maintenance_mode_is_recovered() {
-    let Some(mut cluster) = start_cluster() else { return };
+    let mut cluster = start_cluster();
     cluster.on(1, "crm_attribute --type crm_config --name maintenance-mode --update true");
 
     for command in ["stop_pacemaker", "start_pacemaker"] {
@@ -517,7 +516,7 @@ fn a_crash_in_maintenance_mode_is_recovered() {
 #[test]
 #[ignore = "cluster tier: needs Pacemaker"]
 fn a_node_that_pacemaker_has_fenced_at_startup_is_not_fenced_again() {
-    let Some(labs) = pacemaker_labs() else { return };
+    let labs = pacemaker_labs();
     Cluster::install_files(&labs);
     let cib = labs.read("cib.xml").replace("<nodes/>", r#"<nodes><node id="3" uname="n3"/></nodes>"#);
     labs.write("cib.xml", cib);
@@ -543,7 +542,7 @@ fn a_node_that_pacemaker_has_fenced_at_startup_is_not_fenced_again() {
 #[test]
 #[ignore = "cluster tier: needs Pacemaker"]
 fn pacemaker_example_passes_the_stack_check() {
-    let Some(labs) = pacemaker_labs() else { return };
+    let labs = pacemaker_labs();
     let mut check =
         labs.command("lab check --seed 2 --runs 2 --timeout 120s --faults kill,kill-stack,renumber --");
     ok(check.arg(EXAMPLE));

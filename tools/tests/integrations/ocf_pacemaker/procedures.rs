@@ -51,8 +51,9 @@ impl Cluster {
 }
 
 /// Starts a cluster of n1 and n2. n3 runs corosync-qnetd.
-fn start_two_nodes_with_quorum_device() -> Option<Cluster> {
-    let labs = pacemaker_labs().filter(|_| has_file("/usr/bin/corosync-qnetd", "a quorum device"))?;
+fn start_two_nodes_with_quorum_device() -> Cluster {
+    require_file("/usr/bin/corosync-qnetd");
+    let labs = pacemaker_labs();
     Cluster::install_files(&labs);
     let conf = labs.read("corosync.conf").replace(NODE_3, "");
     labs.write("corosync.conf", conf.replace("    provider: corosync_votequorum\n", QUORUM_DEVICE));
@@ -70,13 +71,13 @@ fn start_two_nodes_with_quorum_device() -> Option<Cluster> {
         cluster.on(1, &format!("crm_attribute --type crm_config --name {property} --delete"));
     }
     cluster.expect_state("both start", [BOTH, BOTH, DEAD]);
-    Some(cluster)
+    cluster
 }
 
 #[test]
 #[ignore = "cluster tier: needs Pacemaker and corosync-qnetd"]
 fn two_nodes_with_a_quorum_device_survive_maintenance_and_a_crash() {
-    let Some(mut cluster) = start_two_nodes_with_quorum_device() else { return };
+    let mut cluster = start_two_nodes_with_quorum_device();
     let n2_left = [("n1", &["n2 down"][..]), STOPPED, DEAD];
     let n2_back = [("n1 n2", &["n2 up"][..]), BOTH, DEAD];
     let n1_left = [STOPPED, ("n2", &["n1 down"][..]), DEAD];
@@ -106,7 +107,7 @@ fn two_nodes_with_a_quorum_device_survive_maintenance_and_a_crash() {
 #[test]
 #[ignore = "cluster tier: needs Pacemaker"]
 fn a_node_is_removed_and_added_and_the_cluster_is_stopped() {
-    let Some(mut cluster) = start_cluster_without_timeouts() else { return };
+    let mut cluster = start_cluster_without_timeouts();
     let conf = cluster.labs.read("corosync.conf");
 
     cluster.on(1, "crm_standby --node n3 --update on; crm_resource --wait");

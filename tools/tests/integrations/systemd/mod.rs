@@ -6,7 +6,7 @@ use std::os::unix::fs::symlink;
 use std::path::Path;
 use std::process::Command;
 
-use crate::common::{TestEnv, has_file, program, skip};
+use crate::common::{TestEnv, program, require_file};
 
 /// The host's units that would have effects outside the namespaces, or would only slow down the boot.
 const MASKED: [&str; 8] = [
@@ -107,11 +107,8 @@ fn enable(files: &Path, name: &str) {
 #[test]
 #[ignore = "host tier: needs root and systemd"]
 fn services_start_and_stop_in_order() {
-    let what = "services under systemd";
-    let Some(env) = TestEnv::for_root(what) else { return };
-    if !has_file("/lib/systemd/systemd", what) {
-        return;
-    }
+    let env = TestEnv::for_root();
+    require_file("/lib/systemd/systemd");
 
     let files = env.path("files");
     install_uo2cb(&files);
@@ -120,9 +117,7 @@ fn services_start_and_stop_in_order() {
     enable(&files, "uo2cb-bridge");
 
     let status = Command::new(Path::new(TEST_FILES).join("machine")).arg(env.dir.path()).status().unwrap();
-    if status.code() == Some(77) {
-        return skip(&format!("{what}: it needs control groups of its own"));
-    }
+    assert_ne!(status.code(), Some(77), "this test needs control groups of its own");
 
     let expected = "\
 Pacemaker starts, trees: /srv/o2cb/cluster/c

@@ -8,7 +8,7 @@ use std::{fs, thread};
 use serde_json::Value;
 use uo2cb_test_support::poll::until;
 
-use crate::common::{TestEnv, can_mount, expect_error};
+use crate::common::{TestEnv, expect_error, require_fuse};
 use crate::interface::compat::{recorded, start_region};
 
 /// The commits of the releases, oldest first.
@@ -81,10 +81,9 @@ fn record_in(dir: &Path) -> Option<PathBuf> {
 
 /// Each release created its recorded disk with `uo2cb format`. A node then wrote heartbeats to the disk.
 #[test]
+#[needs(Fuse)]
 fn disks_are_read_and_used() {
-    if !can_mount() {
-        return;
-    }
+    require_fuse();
 
     let check = |release: &str| {
         let env = TestEnv::new();
@@ -139,10 +138,9 @@ fn json_logs_make_a_timeline() {
 }
 
 #[test]
+#[needs(Fuse)]
 fn old_fence_records_are_reported() {
-    if !can_mount() {
-        return;
-    }
+    require_fuse();
 
     for release in &RELEASES[1..] {
         let env = TestEnv::new();

@@ -9,8 +9,8 @@ use std::time::SystemTime;
 use uo2cb_sys::escape::shell_quote;
 use uo2cb_test_support::rng::Rng;
 
-use crate::common::labs::can_unshare;
-use crate::common::{TestEnv, User, can_mount, text};
+use crate::common::labs::require_namespaces;
+use crate::common::{TestEnv, User, require_fuse, text};
 
 /// Names that uo2cb uses too, and awkward ones.
 const NAMES: [&str; 8] =
@@ -31,20 +31,8 @@ pub(super) enum Mode {
     Sandbox,
     /// The fallback in a mount namespace, in which its private files are on the same mount as the user's.
     Fallback,
-    /// The fallback on a host without user namespaces, where the test cannot mount.
+    /// The fallback without any mount, which also works in a container.
     FallbackWithoutMounts,
-}
-
-impl Mode {
-    pub(super) fn available() -> Vec<Self> {
-        let can_unshare = can_unshare(User::Current);
-        let mut modes = Vec::new();
-        if can_unshare && can_mount() {
-            modes.push(Self::Sandbox);
-        }
-        modes.push(if can_unshare { Self::Fallback } else { Self::FallbackWithoutMounts });
-        modes
-    }
 }
 
 /// Shell commands that make a path lead to the project.
@@ -69,6 +57,10 @@ pub(super) struct Fixture {
 
 impl Fixture {
     pub(super) fn new(mode: Mode, seed: u64) -> Self {
+        if mode != Mode::FallbackWithoutMounts {
+            require_fuse();
+            require_namespaces(User::Current);
+        }
         let env = TestEnv::new();
         let mut fixture = Self { env, mode, seed, rng: Rng::new(seed), planted: Vec::new(), trap_count: 0 };
         create_private_dirs(&fixture.path("tmp"));

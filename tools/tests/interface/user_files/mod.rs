@@ -19,10 +19,30 @@ const CLUSTER: &str = "--heartbeat-mode user --nodes n1=192.0.2.1 --local n1";
 const IS_PRIVATE: &str =
     "grep -qx O2CB_BOOTCLUSTER=c /etc/default/o2cb; grep -q 192.0.2.1 /etc/ocfs2/cluster.conf";
 
-/// Calls `round` for each of `seeds` seeds, in the sandbox and in the fallback.
-fn for_each_fixture(seeds: u64, round: impl Fn(&mut Fixture)) {
+const WITH_MOUNTS: &[Mode] = &[Mode::Sandbox, Mode::Fallback];
+
+/// Defines two tests that call `fn NAME(modes: &[Mode])`. The second also runs in a container.
+macro_rules! for_each_mode {
+    ($name:ident) => {
+        mod $name {
+            #[test]
+            #[needs(Fuse, Namespaces)]
+            fn with_mounts() {
+                super::$name(super::WITH_MOUNTS);
+            }
+
+            #[test]
+            fn without_mounts() {
+                super::$name(&[super::Mode::FallbackWithoutMounts]);
+            }
+        }
+    };
+}
+
+/// Calls `round` for each of `seeds` seeds in each mode.
+fn for_each_fixture(modes: &[Mode], seeds: u64, round: impl Fn(&mut Fixture)) {
     let from_env = std::env::var("UO2CB_TEST_SEEDS").ok().map(|seeds| seeds.parse().unwrap());
-    for mode in Mode::available() {
+    for &mode in modes {
         for seed in 0..from_env.unwrap_or(seeds) {
             round(&mut Fixture::new(mode, seed));
         }
@@ -32,7 +52,7 @@ fn for_each_fixture(seeds: u64, round: impl Fn(&mut Fixture)) {
 #[test]
 #[ignore = "host tier: slow, and depends on the user"]
 fn reset_and_the_end_of_a_run() {
-    for_each_fixture(3, |fixture| {
+    for_each_fixture(WITH_MOUNTS, 3, |fixture| {
         fixture.plant_dirs(&["tmp/uo2cb-fallback-$UID/backup", "tmp/uo2cb-fallback-$UID/notes"]);
         fixture.plant_files(&["run/2026.log", "run/2026.regions", "run/2026.clock"]);
 
@@ -47,9 +67,9 @@ fn reset_and_the_end_of_a_run() {
     });
 }
 
-#[test]
-fn fail_each() {
-    for_each_fixture(1, |fixture| {
+for_each_mode!(fail_each);
+fn fail_each(modes: &[Mode]) {
+    for_each_fixture(modes, 1, |fixture| {
         fixture.plant_dirs(&["tmp/uo2cb-fail-each-reports", "tmp/uo2cb-fail-each-a1B2c3"]);
 
         // The user's directories are older than a minute.
@@ -65,9 +85,9 @@ fn fail_each() {
     });
 }
 
-#[test]
-fn lab_up_and_down() {
-    for_each_fixture(2, |fixture| {
+for_each_mode!(lab_up_and_down);
+fn lab_up_and_down(modes: &[Mode]) {
+    for_each_fixture(modes, 2, |fixture| {
         fixture.plant_dirs(&["tmp/lab-a1B2c3"]);
         let up = "\"$UO\" lab up --mode user --nodes 1 --die-with-parent";
         let mut script = format!("{up}\n\"$UO\" lab run 1 -- true\n\"$UO\" lab down --keep\n");
@@ -89,7 +109,7 @@ fn lab_up_and_down() {
 #[test]
 #[ignore = "host tier: slow, and depends on the user"]
 fn lab_check() {
-    for_each_fixture(1, |fixture| {
+    for_each_fixture(WITH_MOUNTS, 1, |fixture| {
         fixture.plant_dirs(&["check/3-2", "check/3-copy", "check/3/notes"]);
         fixture.plant_files(&["check/3-2/n1.out", "check/3-2/timeline.html", "check/3/n9.out"]);
 
@@ -102,8 +122,9 @@ fn lab_check() {
 }
 
 #[test]
+#[needs(Fuse, Namespaces)]
 fn a_file_that_is_edited_while_a_check_runs_is_kept() {
-    let Some(labs) = Labs::with_namespaces(User::Current) else { return };
+    let labs = Labs::with_namespaces(User::Current);
     // This stack never links the other nodes.
     let stack = "c=/sys/kernel/config/cluster/c; ln -s $c/node/$UO2CB_NODE $c/heartbeat/R/; exec sleep 600";
     let check = |runs: u32| {
@@ -129,8 +150,9 @@ fn a_file_that_is_edited_while_a_check_runs_is_kept() {
 }
 
 #[test]
+#[needs(Fuse, Namespaces)]
 fn output_in_a_private_working_directory_causes_a_warning() {
-    let Some(labs) = Labs::with_namespaces(User::Current) else { return };
+    let labs = Labs::with_namespaces(User::Current);
     for (dir, is_private) in [("/dev/shm/app", false), ("/run/dev", true)] {
         let script = format!(
             "mount -t tmpfs none /dev/shm; mount -t tmpfs none /run; mkdir {dir}; cd {dir}; \"$0\" run -- true"

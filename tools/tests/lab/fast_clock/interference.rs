@@ -43,8 +43,9 @@ fn assert_waits_in_real_time(env: &TestEnv, why: &str) {
 }
 
 #[test]
+#[needs(Fuse)]
 fn a_copy_of_a_clock_file_is_another_clock() {
-    let Some(env) = env_with_disk() else { return };
+    let env = env_with_disk();
     let port = mount_two_nodes(&env);
 
     fs::copy(env.path("clock"), env.path("copy")).unwrap();
@@ -56,8 +57,9 @@ fn a_copy_of_a_clock_file_is_another_clock() {
 }
 
 #[test]
+#[needs(Fuse)]
 fn a_replaced_clock_file_is_not_used() {
-    let Some(env) = env_with_disk() else { return };
+    let env = env_with_disk();
     mount_two_nodes(&env);
 
     fs::copy(env.path("clock"), env.path("copy")).unwrap();
@@ -73,10 +75,11 @@ fn a_replaced_clock_file_is_not_used() {
 }
 
 #[test]
+#[needs(Fuse)]
 fn nodes_continue_in_real_time_after_their_clock_file_is_damaged() {
     const DAMAGED: &str = "the clock file was truncated or overwritten";
     for length in [Some(0), Some(100), None] {
-        let Some(env) = env_with_disk() else { return };
+        let env = env_with_disk();
         let port = mount_two_nodes(&env);
         let skipped = env.status_at("n1").clock.unwrap().skipped_ms;
 
@@ -105,8 +108,9 @@ fn nodes_continue_in_real_time_after_their_clock_file_is_damaged() {
 }
 
 #[test]
+#[needs(Fuse, Namespaces)]
 fn a_lab_and_its_waiter_survive_the_truncation_of_the_clock_file() {
-    let Some(labs) = start_lab(User::Current) else { return };
+    let labs = start_lab(User::Current);
     let errors = fs::File::create(labs.path("errors")).unwrap();
     let _waiter = start_waiter(&labs, "lab sleep 100000m", errors.into());
 
@@ -141,17 +145,18 @@ fn assert_skips(labs: &Labs, command: &str) {
 /// The second command is in a sandbox, from which it cannot see the processes of n3.
 fn a_waiter_on_a_paused_node_is_ignored(user: User) {
     for command in ["lab sleep 30s", "lab run 1 -- uo2cb lab sleep 30s"] {
-        let Some(labs) = start_lab(user) else { return };
+        let labs = start_lab(user);
         let _waiter = start_waiter(&labs, "lab run 3 -- uo2cb wait down n1 --timeout 100000m", Stdio::null());
         labs.ok("lab pause 3");
         assert_skips(&labs, command);
     }
 }
-for_each_user!(a_waiter_on_a_paused_node_is_ignored);
+for_each_user!(a_waiter_on_a_paused_node_is_ignored, needs(Fuse, Namespaces));
 
 #[test]
+#[needs(Fuse, Namespaces)]
 fn a_stopped_waiter_is_ignored_until_it_continues() {
-    let Some(labs) = start_lab(User::Current) else { return };
+    let labs = start_lab(User::Current);
     let waiter = start_waiter(&labs, "lab sleep 100000m", Stdio::inherit());
     let pid = waiter.0.id() as i32;
 
@@ -165,8 +170,9 @@ fn a_stopped_waiter_is_ignored_until_it_continues() {
 }
 
 #[test]
+#[needs(Fuse)]
 fn a_stopped_node_is_declared_dead_on_the_fast_clock() {
-    let Some(env) = env_with_disk() else { return };
+    let env = env_with_disk();
     mount_two_nodes(&env);
     let pid = env.pid_at("n2");
     let before = env.status_at("n1").clock.unwrap().skipped_ms;
@@ -181,8 +187,9 @@ fn a_stopped_node_is_declared_dead_on_the_fast_clock() {
 }
 
 #[test]
+#[needs(Fuse, Namespaces)]
 fn a_waiter_names_the_process_that_blocks_the_clock() {
-    let Some(labs) = start_lab(User::Current) else { return };
+    let labs = start_lab(User::Current);
     let clock = FastClock::open(labs.status("lab").clock.unwrap().file.unwrap()).unwrap();
     let errors = fs::File::create(labs.path("errors")).unwrap();
     let _waiter = start_waiter(&labs, "lab sleep 100000m", errors.into());

@@ -16,22 +16,22 @@ use uo2cb_core::heartbeat::disk::Block;
 use uo2cb_test_support::heartbeat_peer::FakePeer;
 use uo2cb_test_support::port::reserve;
 
-use crate::common::labs::{Labs, O2CB_TIMEOUTS, can_unshare};
+use crate::common::labs::{Labs, O2CB_TIMEOUTS, require_namespaces};
 use crate::common::{
-    TestEnv, User, assert_contains_all, can_mount, encode_slot, for_each_user, has_file, kill, ok, program,
-    until,
+    TestEnv, User, assert_contains_all, encode_slot, for_each_user, kill, ok, program, require_file,
+    require_fuse, until,
 };
 
 const OTHER_CLOCK: &str = "in use by a node on another clock";
 
 /// Starts three connected nodes.
-fn start_lab(user: User) -> Option<Labs> {
-    let labs = Labs::with_namespaces(user)?;
+fn start_lab(user: User) -> Labs {
+    let labs = Labs::with_namespaces(user);
     labs.up_fast("--net namespaces");
     for node in 1..=3 {
         labs.ok(&format!("lab wait connected {node}"));
     }
-    Some(labs)
+    labs
 }
 
 /// In seconds.
@@ -62,7 +62,7 @@ fn states(labs: &Labs) -> Vec<String> {
 }
 
 fn partition_has_the_same_outcome_and_timing_as_in_real_time(user: User) {
-    let Some(labs) = start_lab(user) else { return };
+    let labs = start_lab(user);
 
     assert_takes(&labs, &["partition 3", "wait fenced n3", "wait down n3"], 154.0);
     assert_eq!(states(&labs), ["up", "up", "fenced"]);
@@ -76,11 +76,12 @@ fn partition_has_the_same_outcome_and_timing_as_in_real_time(user: User) {
     labs.ok("lab down --timeline page.html");
     assert_contains_all(&labs.read("page.html"), &["partition n3", "2 is needed to make a quorum"]);
 }
-for_each_user!(partition_has_the_same_outcome_and_timing_as_in_real_time);
+for_each_user!(partition_has_the_same_outcome_and_timing_as_in_real_time, needs(Fuse, Namespaces));
 
 #[test]
+#[needs(Fuse, Namespaces)]
 fn kill_pause_and_delayed_kill_use_the_lab_clock() {
-    let Some(labs) = start_lab(User::Current) else { return };
+    let labs = start_lab(User::Current);
 
     assert_takes(&labs, &["kill 3 --after 100s"], 100.0);
     let waited: WaitResult = labs.json("lab wait down n3 --on 1 --json");
@@ -97,17 +98,19 @@ fn kill_pause_and_delayed_kill_use_the_lab_clock() {
 }
 
 #[test]
+#[needs(Fuse, Namespaces)]
 fn a_delayed_kill_skips_only_while_its_client_waits() {
-    let Some(labs) = start_lab(User::Current) else { return };
+    let labs = start_lab(User::Current);
     assert_takes(&labs, &["disk-fault 3 hang", "kill 3 --after 30m", "sleep 100s"], 156.0);
     assert_eq!(states(&labs), ["up", "up", "fenced"]);
     assert_takes(&labs, &["sleep 1s", "status", "sleep 1s"], 2.0);
 }
 
 #[test]
+#[needs(Fuse, Namespaces)]
 fn watch_and_hold_end_on_the_lab_clock() {
     // With `--net namespaces`, an ordinary user could not reach the node from outside the lab.
-    let Some(labs) = Labs::of(User::Current) else { return };
+    let labs = Labs::of(User::Current);
     labs.up_fast("");
     for command in ["watch", "hold R"] {
         let mut subscriber = labs.subscribe(&format!("{command} --json --mount lab/n1"));
@@ -122,11 +125,10 @@ fn watch_and_hold_end_on_the_lab_clock() {
 }
 
 #[test]
+#[needs(Fuse, Namespaces)]
 fn a_sandbox_in_real_time_keeps_fast_nodes_off_its_image() {
-    let Some(env) = env_with_disk() else { return };
-    if !can_unshare(User::Current) {
-        return;
-    }
+    let env = env_with_disk();
+    require_namespaces(User::Current);
 
     let mut sandbox = env.command("run --device disk -- sh -c");
     let mut sandbox = sandbox.arg("echo; cat").stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
@@ -141,7 +143,7 @@ fn a_sandbox_in_real_time_keeps_fast_nodes_off_its_image() {
 #[test]
 #[ignore = "host tier: slow"]
 fn transient_faults_fence_no_node() {
-    let Some(labs) = start_lab(User::Current) else { return };
+    let labs = start_lab(User::Current);
 
     for (fault, time, repair) in [
         ("partition 3", "10s", "heal"),
@@ -179,7 +181,7 @@ fn a_healed_partition_fences_the_same_nodes_as_in_real_time() {
         (O2CB_TIMEOUTS, "3", 50, "up up up"),
         (O2CB_TIMEOUTS, "3", 90, "up up fenced"),
     ] {
-        let Some(labs) = Labs::with_namespaces(User::Current) else { return };
+        let labs = Labs::with_namespaces(User::Current);
         labs.ok(&format!("lab up --fast-clock --net namespaces {options}"));
         for node in 2..=expected.split(' ').count() {
             labs.ok(&format!("lab wait connected {node}"));
@@ -196,11 +198,12 @@ fn a_healed_partition_fences_the_same_nodes_as_in_real_time() {
 /// An ARP probe that is answered between two partitions keeps TCP's timeout doubling. The expected states are the
 /// usual ones in real time.
 #[test]
+#[needs(Fuse, Namespaces)]
 fn a_flapping_link_fences_the_same_nodes_as_in_real_time() {
     for (down, up, count, expected) in
         [(35, 10, 3, "up fenced"), (30, 10, 3, "up fenced"), (25, 10, 4, "up up")]
     {
-        let Some(labs) = Labs::with_namespaces(User::Current) else { return };
+        let labs = Labs::with_namespaces(User::Current);
         labs.up_fast("--net namespaces --nodes 2");
         labs.ok("lab wait connected 2");
 
@@ -219,20 +222,19 @@ fn a_flapping_link_fences_the_same_nodes_as_in_real_time() {
 /// The commands must see the lab's time, although their sandbox has its own time namespace with a different
 /// time since boot.
 fn commands_on_a_node_also_skip_time(user: User) {
-    let Some(labs) = start_lab(user) else { return };
+    let labs = start_lab(user);
     assert_takes(&labs, &["run 1 -- uo2cb lab sleep 100s"], 100.0);
     assert_takes(&labs, &["kill 3", "run 1 -- uo2cb wait down n3"], 60.0);
     assert_eq!(states(&labs), ["up", "up", "killed"]);
     assert!(labs.status("lab").clock.unwrap().skipped_ms > 60_000);
 }
-for_each_user!(commands_on_a_node_also_skip_time);
+for_each_user!(commands_on_a_node_also_skip_time, needs(Fuse, Namespaces));
 
 #[test]
+#[needs(Fuse, Namespaces)]
 fn a_sandbox_shares_a_clock_file_with_a_node_on_the_host() {
-    let Some(env) = env_with_disk() else { return };
-    if !can_unshare(User::Current) {
-        return;
-    }
+    let env = env_with_disk();
+    require_namespaces(User::Current);
 
     let port = reserve();
     env.ok(&mount("n1", port, "--fast-clock=clock"));
@@ -279,10 +281,10 @@ fn in_process_example_passes() -> Result<(), Box<dyn Error>> {
 }
 
 #[test]
+#[needs(Fuse, Namespaces)]
 fn typed_lab_methods_run_their_commands() -> Result<(), Box<dyn Error>> {
-    if !can_mount() || !can_unshare(User::Current) {
-        return Ok(());
-    }
+    require_fuse();
+    require_namespaces(User::Current);
 
     let mut lab =
         Lab::builder().program(program()).up(&format!("--fast-clock --net namespaces {O2CB_TIMEOUTS}"))?;
@@ -321,8 +323,9 @@ fn typed_lab_methods_run_their_commands() -> Result<(), Box<dyn Error>> {
 }
 
 #[test]
+#[needs(Fuse, Namespaces)]
 fn lab_sleep_and_wait_fenced_also_work_in_real_time() {
-    let Some(labs) = Labs::with_namespaces(User::Current) else { return };
+    let labs = Labs::with_namespaces(User::Current);
     labs.ok("lab up --mode user");
 
     let start = std::time::Instant::now();
@@ -341,16 +344,17 @@ fn mount(node: &str, port: u16, options: &str) -> String {
     format!("mount {node} --nodes {nodes} --local {node} --region R=disk {options}")
 }
 
-fn env_with_disk() -> Option<TestEnv> {
-    let env = TestEnv::mountable()?;
+fn env_with_disk() -> TestEnv {
+    let env = TestEnv::mountable();
     env.ok("format disk");
     env.create_dirs(&["n1", "n2", "n3"]);
-    Some(env)
+    env
 }
 
 #[test]
+#[needs(Fuse)]
 fn mounted_nodes_share_a_clock_file_and_keep_other_clocks_off_their_disk() {
-    let Some(env) = env_with_disk() else { return };
+    let env = env_with_disk();
     let port = reserve();
     env.ok(&mount("n1", port, "--fast-clock=clock"));
     env.ok(&mount("n2", port, "--fast-clock=clock"));
@@ -375,16 +379,18 @@ fn mounted_nodes_share_a_clock_file_and_keep_other_clocks_off_their_disk() {
 }
 
 #[test]
+#[needs(Fuse)]
 fn a_fast_node_detects_the_heartbeats_of_a_node_in_real_time() {
-    let Some(env) = env_with_disk() else { return };
+    let env = env_with_disk();
     let block = |seq| encode_slot(Block { seq, node: 2, generation: 1, dead_ms: 62_000 });
     let _peer = FakePeer::on([env.path("disk")], 3, block).unwrap();
     env.fails(&mount("n1", reserve(), "--fast-clock"), 1, OTHER_CLOCK);
 }
 
 #[test]
+#[needs(Fuse)]
 fn blocked_write_to_dev_skips_time_and_umount_removes_the_private_clock() {
-    let Some(env) = env_with_disk() else { return };
+    let env = env_with_disk();
     env.ok(&format!("mount config --fast-clock --nodes n1=127.0.0.1:{} --local n1", reserve()));
 
     let started: StartResult = env.json("region start R disk --json");
@@ -399,11 +405,8 @@ fn blocked_write_to_dev_skips_time_and_umount_removes_the_private_clock() {
 #[test]
 #[ignore = "host tier: needs root and ocfs2-tools"]
 fn unmodified_tools_start_a_heartbeat_on_a_loop_device() {
-    let what = "o2cb start-heartbeat on a fast clock";
-    let Some(env) = TestEnv::for_root(what) else { return };
-    if !has_file("/sbin/mkfs.ocfs2", what) {
-        return;
-    }
+    let env = TestEnv::for_root();
+    require_file("/sbin/mkfs.ocfs2");
 
     fs::File::create(env.path("disk")).unwrap().set_len(64 << 20).unwrap();
     let script = "o2cb add-cluster c; o2cb add-node --ip 192.168.7.1 c n1; o2cb heartbeat-mode c global
@@ -418,8 +421,9 @@ fn unmodified_tools_start_a_heartbeat_on_a_loop_device() {
 }
 
 #[test]
+#[needs(Fuse)]
 fn options_that_need_real_time_are_rejected() {
-    let Some(env) = env_with_disk() else { return };
+    let env = env_with_disk();
     env.write("notes", "text");
 
     for (command, status, why) in [

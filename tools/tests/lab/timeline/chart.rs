@@ -351,7 +351,7 @@ fn labels_do_not_overlap_in_a_browser() {
     journal.extend([9_900, 9_950, 20_000].map(|at| violation("alive", Some("n2"), &["n1", "n2"], at)));
     journal.sort_by_key(|entry| entry["time"].to_string());
 
-    let Some(report) = in_browser(&page(&journal), "1300") else { return };
+    let report = in_browser(&page(&journal), "1300");
     let count = |start: &str| report.texts.iter().filter(|text| text.starts_with(start)).count();
     assert_eq!(count("lose 20% "), 20);
     assert_eq!(count("live node evicted [live-eviction] at "), 3);

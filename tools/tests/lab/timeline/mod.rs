@@ -15,7 +15,7 @@ use uo2cb::setup::Cluster;
 use uo2cb::{LogFormat, LogTarget, Node};
 use uo2cb_test_support::poll::until_some;
 
-use crate::common::{TestEnv, assert_contains_all, fails, ok, skip, wait_for_exit};
+use crate::common::{TestEnv, assert_contains_all, fails, ok, wait_for_exit};
 
 /// The logs of two nodes, and the fault journal. One node is disconnected for 9 seconds, and later
 /// permanently.
@@ -28,8 +28,9 @@ fn timeline(dir: &Path, arguments: &[&str]) -> Command {
 }
 
 #[test]
+#[needs(Fuse)]
 fn page_shows_the_events_of_a_log_or_watch() {
-    let Some(env) = TestEnv::mountable() else { return };
+    let env = TestEnv::mountable();
     env.ok("mount config --heartbeat-mode user --log log --log-format json");
     env.create_cluster();
     let mut watch = env.subscribe("watch --json");
@@ -255,7 +256,7 @@ struct LayoutReport {
 }
 
 /// Asserts that nothing on the page overlaps. Returns `None` without Chromium.
-fn in_browser(page: &str, width: &str) -> Option<LayoutReport> {
+fn in_browser(page: &str, width: &str) -> LayoutReport {
     let dir = tempfile::tempdir().unwrap();
     let at = |name: &str| dir.path().join(name);
     let with_script = page.replace("default-src 'none'; ", "") + &LAYOUT_PROBE.replace("WIDTH", width);
@@ -268,17 +269,14 @@ fn in_browser(page: &str, width: &str) -> Option<LayoutReport> {
         .arg(format!("--window-size={width},900"))
         .arg(at("page.html"));
     browser.stdin(Stdio::null()).stdout(File::create(at("dom")).unwrap()).stderr(Stdio::null());
-    let Ok(mut browser) = browser.spawn() else {
-        skip("the page of uo2cb timeline in a browser: there is no chromium");
-        return None;
-    };
+    let mut browser = browser.spawn().expect("this test needs chromium");
     wait_for_exit(&mut browser);
 
     let dom = fs::read_to_string(at("dom")).unwrap();
     let report = dom.split_once("<pre>").and_then(|(_, rest)| rest.split_once("</pre>"));
     let report: LayoutReport = serde_json::from_str(report.unwrap_or_else(|| panic!("{dom}")).0).unwrap();
     assert!(report.wrong.is_empty(), "{width}: {:#?}", report.wrong);
-    Some(report)
+    report
 }
 
 #[test]
@@ -288,7 +286,7 @@ fn nothing_overlaps_in_a_browser() {
     let page = ok(&mut timeline(&logs, &[&PARTITION_LOGS[..], &["-o", "-"]].concat()));
 
     for width in ["1300", "600"] {
-        let Some(report) = in_browser(&page, width) else { return };
+        let report = in_browser(&page, width);
         for wanted in [
             "seen by alpha (0)",
             "seen by beta (1)",

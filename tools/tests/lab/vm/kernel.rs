@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use crate::common::{TestEnv, assert_contains_all, fails, has_file, ok, stderr_of};
+use crate::common::{TestEnv, assert_contains_all, fails, ok, require_file, stderr_of};
 
 /// A script that creates an apt repository, in which the newest kernel is split across several packages. The
 /// script does not run `apt-get update`, so apt starts without package lists.
@@ -11,9 +11,7 @@ const ARCHIVE: &str = include_str!("create_archive.sh");
 #[test]
 #[ignore = "host tier: needs apt-get and dpkg-deb"]
 fn kernel_is_downloaded_without_package_lists_and_found() {
-    if !has_file("/usr/bin/apt-get", "uo2cb vm kernel") {
-        return;
-    }
+    require_file("/usr/bin/apt-get");
 
     let env = TestEnv::new();
     ok(&mut env.shell(&format!("set -e; {ARCHIVE}")));

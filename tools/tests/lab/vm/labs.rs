@@ -34,12 +34,12 @@ static VM_LAB_LOCK: std::sync::Mutex<()> = std::sync::Mutex::new(());
 #[test]
 #[ignore = "vm tier: needs QEMU"]
 fn lab_cleans_up_after_any_kill() {
-    let Some(kernel) = kernel() else { return };
+    let kernel = kernel();
     let _guard = VM_LAB_LOCK.lock();
     let (kills, mut rng) = kill_count_and_rng(KILLS);
 
     for role in [Role::Keeper, Role::Qemu, Role::Parent].into_iter().cycle().take(kills) {
-        let Some(labs) = Labs::of(User::Nobody) else { return };
+        let labs = Labs::of(User::Nobody);
         let mut started = MarkedProcesses::new(&labs.env);
         let up = format!("lab up --vm {NO_ASLR} --nodes 2");
         let mut up = started.spawn(&mut with_kernel(&labs, &up, &kernel));
@@ -58,8 +58,8 @@ fn lab_cleans_up_after_any_kill() {
 #[test]
 #[ignore = "vm tier: needs QEMU"]
 fn vm_lab_runs_commands_and_survives_faults() {
-    let Some(kernel) = kernel() else { return };
-    let Some(labs) = Labs::of(User::Nobody) else { return };
+    let kernel = kernel();
+    let labs = Labs::of(User::Nobody);
     let _guard = VM_LAB_LOCK.lock();
 
     let inner = labs.path("inner");
@@ -248,9 +248,9 @@ fn working_directory_is_shared(labs: &Labs, inner: &Path) {
 }
 
 /// Runs the stack check as an ordinary user, on the example stack with `patch`. Returns the report.
-fn check_with_partition(patch: &str) -> Option<String> {
-    let kernel = kernel()?;
-    let labs = Labs::of(User::Nobody)?;
+fn check_with_partition(patch: &str) -> String {
+    let kernel = kernel();
+    let labs = Labs::of(User::Nobody);
     let _guard = VM_LAB_LOCK.lock();
     labs.write("stack.py", patched_example(&[patch]));
 
@@ -263,14 +263,14 @@ fn check_with_partition(patch: &str) -> Option<String> {
     let output = check.env("UO2CB_KERNEL_IMAGE", kernel).output().unwrap();
 
     assert_eq!(output.status.code(), Some(1), "{output:?}");
-    Some(text(&output.stdout))
+    text(&output.stdout)
 }
 
 /// Each node declares the other dead. The check stops them immediately, so a loss of data is a matter of chance.
 #[test]
 #[ignore = "vm tier: needs QEMU"]
 fn a_stack_that_does_not_fence_evicts_a_live_node() {
-    let Some(report) = check_with_partition(include_str!("split-brain.patch")) else { return };
+    let report = check_with_partition(include_str!("split-brain.patch"));
 
     assert!(report.starts_with("FAIL  live node evicted [live-eviction]: "), "{report}");
     assert_contains_all(&report, &["\n      seed 2, at "]);
@@ -279,7 +279,7 @@ fn a_stack_that_does_not_fence_evicts_a_live_node() {
 #[test]
 #[ignore = "vm tier: needs QEMU"]
 fn the_stack_check_reports_exactly_the_lost_file() {
-    let Some(report) = check_with_partition(include_str!("removes-a-file.patch")) else { return };
+    let report = check_with_partition(include_str!("removes-a-file.patch"));
 
     let loss = "data loss [data-loss]: synced file n1-1 is missing or corrupted (1 in total)\n";
     assert_contains_all(&report, &[loss]);

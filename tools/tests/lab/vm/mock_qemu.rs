@@ -3,7 +3,7 @@
 use uo2cb_test_support::create_executable::script;
 
 use super::fixture::{copy_library_under_another_name, without_boot_notices};
-use crate::common::labs::can_unshare;
+use crate::common::labs::require_namespaces;
 use crate::common::{TestEnv, User, assert_contains_all, text};
 
 /// A mock QEMU. It appends the name of its accelerator to the file `starts`. Then it runs the shell commands
@@ -15,15 +15,13 @@ const QEMU: &str = include_str!("mock_qemu.sh");
 const WITH_KVM: &str = "mkdir -p dev && touch dev/null dev/full dev/kvm && mount --bind /dev/null dev/null && \
                         mount --bind /dev/full dev/full && mount --rbind dev /dev";
 
-fn mock() -> Option<TestEnv> {
-    if !can_unshare(User::Current) {
-        return None;
-    }
+fn mock() -> TestEnv {
+    require_namespaces(User::Current);
 
     let env = TestEnv::new();
     script(&env.path("qemu-system-x86_64"), QEMU);
     env.write("bzImage", "");
-    Some(env)
+    env
 }
 
 /// Runs `uo2cb run --vm`, and returns its exit status and standard error. `options` may contain redirections.
@@ -39,8 +37,9 @@ fn run(env: &TestEnv, options: &str, kvm: &str, tcg: &str) -> (i32, String) {
 }
 
 #[test]
+#[needs(Namespaces)]
 fn a_failed_boot_is_reported_while_kvm_hangs() {
-    let Some(env) = mock() else { return };
+    let env = mock();
     let panic = "Kernel panic - not syncing: no init";
     let crash = format!("the VM exited: {panic}; the console output is in vm.console");
 
@@ -57,16 +56,18 @@ fn a_failed_boot_is_reported_while_kvm_hangs() {
 }
 
 #[test]
+#[needs(Namespaces)]
 fn only_one_guest_at_a_time_gets_the_extra_qemu_arguments() {
-    let Some(env) = mock() else { return };
+    let env = mock();
     assert_eq!(run(&env, "--qemu '-gdb tcp::1'", "boot; succeed", "hang"), (0, String::new()));
     // Ignore an emulated guest, which may have started between the two KVM guests on a busy host.
     assert_eq!(env.read("starts").replace("tcg -gdb\n", ""), "kvm\nkvm -gdb\n");
 }
 
 #[test]
+#[needs(Namespaces)]
 fn a_command_does_not_succeed_after_an_oops_or_lost_output() {
-    let Some(env) = mock() else { return };
+    let env = mock();
     let oops = "boot; echo '[ 1.0] divide error: 0000 [#1] SMP' >&2; succeed";
     let crash = "kernel crashed: divide error: 0000 [#1] SMP; the console output is in vm.console";
     assert_eq!(run(&env, "", "hang", oops), (125, format!("uo2cb: run --vm: {crash}\n")));
@@ -76,8 +77,9 @@ fn a_command_does_not_succeed_after_an_oops_or_lost_output() {
 }
 
 #[test]
+#[needs(Namespaces)]
 fn libraries_are_stored_under_the_names_that_the_loader_uses() {
-    let Some(env) = mock() else { return };
+    let env = mock();
     copy_library_under_another_name(&env);
     let list = "grep -aoE 'lib/libgcc_s[-.a-z0-9]*' $initrd >libraries; boot; succeed";
     assert_eq!(run(&env, "", "hang", list), (0, String::new()));

@@ -6,7 +6,7 @@ use std::process::{Child, Stdio};
 
 use super::fixture::{copy_library_under_another_name, panic_command, with_kernel, without_boot_notices};
 use crate::common::{
-    TestEnv, assert_contains_all, has_file, has_terminated, kernel, kill, ok, stdout_lines, text, until,
+    TestEnv, assert_contains_all, has_terminated, kernel, kill, ok, require_file, stdout_lines, text, until,
 };
 
 fn start(env: &TestEnv, kernel: &Path, script: &str) -> Child {
@@ -19,7 +19,7 @@ fn start(env: &TestEnv, kernel: &Path, script: &str) -> Child {
 #[test]
 #[ignore = "vm tier: needs QEMU"]
 fn uo2cb_runs_in_the_shared_directory_of_a_guest() {
-    let Some(kernel) = kernel() else { return };
+    let kernel = kernel();
     let env = TestEnv::owned_by_nobody();
     let script = "set -e; unset UO2CB_RUNTIME_DIR; ./uo2cb run -- ls /sys/kernel/config
                   ./uo2cb lab up --nodes 1 --mode user >&2; ls lab/n1; ./uo2cb lab down";
@@ -35,7 +35,7 @@ fn uo2cb_runs_in_the_shared_directory_of_a_guest() {
 #[test]
 #[ignore = "vm tier: needs QEMU"]
 fn command_sees_host_files_on_the_guest_kernel() {
-    let Some(kernel) = kernel() else { return };
+    let kernel = kernel();
     let env = TestEnv::owned_by_nobody();
     let script = "uname -r >&2; echo made there > made; mkdir tree; mount -t configfs none tree && ls -d tree >&2; \
                   /lib64/ld-linux-x86-64.so.2 --help | grep -o 'x86-64-v2 (supported' >&2; cat; exit 7";
@@ -59,7 +59,7 @@ fn command_sees_host_files_on_the_guest_kernel() {
 #[test]
 #[ignore = "vm tier: needs QEMU"]
 fn vm_options_take_effect() {
-    let Some(kernel) = kernel() else { return };
+    let kernel = kernel();
     let env = TestEnv::owned_by_nobody();
     env.write("online.sh", include_str!("../../sandbox/run/dlm/online.sh"));
     env.write("probe.pl", include_str!("../../sandbox/run/dlm/probe.pl"));
@@ -88,9 +88,9 @@ fn vm_options_take_effect() {
     // dlmfs with that recording.
     assert_eq!(env.read("dlmfs.txt"), include_str!("../../sandbox/run/dlm/kernel.txt"));
 
-    if has_file("/sbin/modprobe", "modules in a VM") {
-        assert_updated_module_is_preferred(&env, &kernel);
-    }
+    require_file("/sbin/modprobe");
+
+    assert_updated_module_is_preferred(&env, &kernel);
 }
 
 fn assert_updated_module_is_preferred(env: &TestEnv, kernel: &Path) {
@@ -110,7 +110,7 @@ fn assert_updated_module_is_preferred(env: &TestEnv, kernel: &Path) {
 #[test]
 #[ignore = "vm tier: needs QEMU"]
 fn signals_reach_the_command_and_nothing_outlives_its_caller() {
-    let Some(kernel) = kernel() else { return };
+    let kernel = kernel();
     let env = TestEnv::owned_by_nobody();
     let script = "trap 'echo got it' USR1; echo up; while :; do sleep 0.1; done";
     let mut vm = start(&env, &kernel, script);
@@ -139,7 +139,7 @@ fn a_missing_kernel_is_reported_in_one_line() {
 #[test]
 #[ignore = "vm tier: needs QEMU"]
 fn a_kernel_panic_is_reported_in_one_line() {
-    let Some(kernel) = kernel() else { return };
+    let kernel = kernel();
     let env = TestEnv::owned_by_nobody();
 
     let output = start(&env, &kernel, &format!("{}; sleep 60", panic_command())).wait_with_output().unwrap();

@@ -1,16 +1,14 @@
 //! Runs a real cluster stack on real volumes. The script's other modes and phases are too slow for a tier.
 
-use crate::common::{TestEnv, has_file, kernel, ok};
+use crate::common::{TestEnv, kernel, ok, require_file};
 
 const SCRIPT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/whole-chain/run");
 
 #[test]
 #[ignore = "vm tier: needs QEMU and Corosync"]
 fn the_bridge_keeps_two_volumes_running_after_a_signal_and_a_crash() {
-    let Some(kernel) = kernel() else { return };
-    if !has_file("/usr/sbin/corosync", "Corosync in guests") {
-        return;
-    }
+    let kernel = kernel();
+    require_file("/usr/sbin/corosync");
     let env = TestEnv::new();
 
     let mut script = env.external(SCRIPT);

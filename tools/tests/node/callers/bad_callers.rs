@@ -25,8 +25,9 @@ fn errno<T: std::fmt::Debug>(result: std::io::Result<T>) -> i32 {
 }
 
 #[test]
+#[needs(Fuse)]
 fn a_target_may_lead_through_the_locked_parent_directory() {
-    let Some(env) = RunningNode::mountable() else { return };
+    let env = RunningNode::mountable();
     let link = env.at(SHARED).join("s1");
     let region = env.at(SHARED);
     let absolute = format!("{}/../../node/s1", region.display());
@@ -47,8 +48,9 @@ fn a_target_may_lead_through_the_locked_parent_directory() {
 }
 
 #[test]
+#[needs(Fuse)]
 fn targets_other_than_nodes_are_rejected() {
-    let Some(env) = RunningNode::mountable() else { return };
+    let env = RunningNode::mountable();
     let link = env.at(SHARED).join("link");
     let file = env.path("file");
     fs::write(&file, "").unwrap();
@@ -82,8 +84,9 @@ fn targets_other_than_nodes_are_rejected() {
 }
 
 #[test]
+#[needs(Fuse)]
 fn names_may_contain_arbitrary_bytes() {
-    let Some(env) = RunningNode::mountable() else { return };
+    let env = RunningNode::mountable();
     let names: [&[u8]; 4] = [b"a\nb\n", b"\xff\xfe\x80", b"tab\t esc\x1b[31m", b" \\ \"'"];
 
     for (number, name) in (0..).zip(names) {
@@ -122,8 +125,9 @@ fn names_may_contain_arbitrary_bytes() {
 }
 
 #[test]
+#[needs(Fuse)]
 fn long_writes_are_truncated_to_4095_bytes() {
-    let Some(env) = RunningNode::mountable() else { return };
+    let env = RunningNode::mountable();
     let path = env.at("cluster/c/idle_timeout_ms");
     for (length, taken) in [(4094, 4094), (4095, 4095), (4096, 4095), (100_000, 4095), (1 << 20, 4095)] {
         // The data is a run of `0` digits, but its first `taken` bytes end in `40000`. As in the kernel, the
@@ -143,8 +147,9 @@ fn long_writes_are_truncated_to_4095_bytes() {
 }
 
 #[test]
+#[needs(Fuse)]
 fn a_call_completes_after_its_caller_is_killed() {
-    let Some(env) = RunningNode::mountable() else { return };
+    let env = RunningNode::mountable();
     let link = env.at(SHARED).join("s1");
     // Register a consumer that never acknowledges events, so that the symlink(2) call below blocks.
     let mut consumer = env.client();
@@ -169,7 +174,7 @@ fn a_call_completes_after_its_caller_is_killed() {
 #[test]
 #[ignore = "host tier: needs root"]
 fn absolute_targets_work_from_other_mount_namespaces() {
-    let Some(env) = RunningNode::mountable_as_root("other namespaces") else { return };
+    let env = RunningNode::mountable_as_root();
     let link = env.at(SHARED).join("s1");
     let target = env.at(NODE);
     let new_root = env.path("root");

@@ -7,8 +7,9 @@ use crate::node::callers::running_node::RunningNode;
 use crate::node::callers::stress_workers::Workers;
 
 #[test]
+#[needs(Fuse)]
 fn killing_the_daemon_unblocks_callers_and_a_new_daemon_starts_empty() {
-    let Some(mut env) = RunningNode::mountable() else { return };
+    let mut env = RunningNode::mountable();
     for seed in 0..3 {
         let watcher = Watcher::start(env.client());
         let mut workers = Workers::start(env.mount.clone(), 8, seed);

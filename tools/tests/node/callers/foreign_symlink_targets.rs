@@ -16,9 +16,8 @@ use parking_lot::Mutex;
 use rustix::io::Errno;
 use rustix::mount::{UnmountFlags, unmount};
 use uo2cb_test_support::poll::until;
-use uo2cb_test_support::skip;
 
-use crate::common::can_mount;
+use crate::common::require_fuse;
 use crate::node::callers::running_node::{RunningNode, ln};
 use crate::node::callers::worker::{SHARED, SHARED_NODE};
 
@@ -111,10 +110,9 @@ impl Drop for HungMount {
 }
 
 #[test]
+#[needs(Fuse)]
 fn two_trees_link_into_each_other() {
-    if !can_mount() {
-        return;
-    }
+    require_fuse();
     let envs = [RunningNode::new(), RunningNode::new()];
     let tree = |n: usize, path: &str| envs[n].at(path);
 
@@ -151,8 +149,9 @@ fn two_trees_link_into_each_other() {
 }
 
 #[test]
+#[needs(Fuse)]
 fn a_target_on_a_hung_file_system_times_out() {
-    let Some(env) = RunningNode::mountable() else { return };
+    let env = RunningNode::mountable();
     let hung = HungMount::new(&env.path("silent"));
     let link = env.at(SHARED).join("x");
     let target = env.path("silent/x");
@@ -200,8 +199,9 @@ fn a_target_on_a_hung_file_system_times_out() {
 }
 
 #[test]
+#[needs(Fuse)]
 fn a_hung_working_directory_affects_only_relative_targets() {
-    let Some(env) = RunningNode::mountable() else { return };
+    let env = RunningNode::mountable();
     let cwd = env.path("silent");
     let _hung = HungMount::new(&cwd);
     let link = env.at(SHARED).join("x");
@@ -219,7 +219,7 @@ fn a_hung_working_directory_affects_only_relative_targets() {
 #[test]
 #[ignore = "host tier: needs root"]
 fn a_target_in_an_overlay_of_the_tree_does_not_deadlock() {
-    let Some(env) = RunningNode::mountable_as_root("overlays") else { return };
+    let env = RunningNode::mountable_as_root();
     let name = |name: &str| {
         let dir = env.path(name);
         fs::create_dir(&dir).unwrap();
@@ -229,10 +229,7 @@ fn a_target_in_an_overlay_of_the_tree_does_not_deadlock() {
     let lower = name("lower");
     let layers = format!("lowerdir={}:{}", env.mount.display(), lower.display());
     let mounted = Command::new("mount").args(["-t", "overlay", "none", "-o", &layers]).arg(&over).status();
-    if !mounted.unwrap().success() {
-        skip("overlays above the tree: the kernel cannot mount overlayfs");
-        return;
-    }
+    assert!(mounted.unwrap().success(), "this test needs overlayfs");
 
     let link = env.at(SHARED).join("x");
     let tries = ["cluster/c/node/s1", "cluster/c/heartbeat/shared/none", "cluster/c/heartbeat/shared/x/y"];

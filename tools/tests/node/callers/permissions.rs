@@ -5,14 +5,15 @@ use std::os::unix::fs::{PermissionsExt, chown};
 use std::path::Path;
 use std::process::Command;
 
-use crate::common::{can_mount, is_root};
+use crate::common::{require_fuse, require_root};
 use crate::node::callers::running_node::{RunningNode, stderr_with_timeout};
 use crate::node::callers::worker::SHARED;
 
 const UID: u32 = 54_321;
 
-fn can_switch_user() -> bool {
-    is_root("callers of other users and namespaces") && can_mount()
+fn require_other_users() {
+    require_root();
+    require_fuse();
 }
 
 fn chmod(path: &Path, mode: u32) {
@@ -34,9 +35,7 @@ fn stderr_under(env: &RunningNode, wrapper: &[&str], script: &str) -> String {
 #[test]
 #[ignore = "host tier: needs root and another user"]
 fn targets_are_resolved_with_the_callers_permissions() {
-    if !can_switch_user() {
-        return;
-    }
+    require_other_users();
     let env = RunningNode::new();
     // Let all users enter the tree and create symlinks in the region.
     chmod(env.dir.path(), 0o755);
@@ -83,9 +82,7 @@ fn targets_are_resolved_with_the_callers_permissions() {
 #[test]
 #[ignore = "host tier: needs root and another user"]
 fn dev_requires_a_read_write_descriptor_from_other_users() {
-    if !can_switch_user() {
-        return;
-    }
+    require_other_users();
     let env = RunningNode::disk();
     chmod(env.dir.path(), 0o755);
     let region = env.at("cluster/c/heartbeat/R");
@@ -125,9 +122,7 @@ fn dev_requires_a_read_write_descriptor_from_other_users() {
 #[test]
 #[ignore = "host tier: needs root"]
 fn relative_targets_fail_if_proc_is_from_another_pid_namespace() {
-    if !can_switch_user() {
-        return;
-    }
+    require_other_users();
     let env = RunningNode::start("user", &["unshare", "--pid", "--fork", "--kill-child"], Some(1));
     env.create_shared_region();
 
@@ -146,9 +141,7 @@ fn relative_targets_fail_if_proc_is_from_another_pid_namespace() {
 #[test]
 #[ignore = "host tier: needs root"]
 fn relative_targets_fail_from_outside_the_daemons_pid_namespace() {
-    if !can_switch_user() {
-        return;
-    }
+    require_other_users();
     let wrapper = ["unshare", "--pid", "--fork", "--kill-child", "--mount-proc"];
     let env = RunningNode::start("user", &wrapper, Some(1));
     // The daemon also has its own mount namespace, and the tree is mounted only there.

@@ -11,7 +11,7 @@ use uo2cb_node::control::Client;
 use uo2cb_test_support::configfs_setup;
 use uo2cb_test_support::poll::{until, until_some};
 
-use crate::common::{TestEnv, can_mount, is_root};
+use crate::common::{TestEnv, require_fuse, require_root};
 use crate::node::callers::worker::{SHARED, SHARED_NODE};
 
 pub(crate) struct RunningNode {
@@ -41,12 +41,14 @@ pub(crate) fn ln(cwd: &Path, target: impl AsRef<Path>, link: &Path) -> Result<()
 }
 
 impl RunningNode {
-    pub(crate) fn mountable() -> Option<Self> {
-        can_mount().then(Self::new)
+    pub(crate) fn mountable() -> Self {
+        require_fuse();
+        Self::new()
     }
 
-    pub(crate) fn mountable_as_root(what: &str) -> Option<Self> {
-        (is_root(what) && can_mount()).then(Self::new)
+    pub(crate) fn mountable_as_root() -> Self {
+        require_root();
+        Self::mountable()
     }
 
     /// Starts a daemon with the user heartbeat, the cluster `c`, the node `s1` (number 200) and the region

@@ -31,7 +31,7 @@ fn the_daemon_does_not_grow_under_sustained_load() {
 }
 
 fn stress(time: Duration, seed: u64) {
-    let Some(env) = RunningNode::mountable() else { return };
+    let env = RunningNode::mountable();
     let watcher = Watcher::start(env.client());
     let mut workers = Workers::start(env.mount.clone(), PROCESSES, seed);
 

@@ -76,9 +76,7 @@ fn check_self_fence(what: &str, break_device: fn(&Device)) {
 #[test]
 #[ignore = "host tier: needs root and loop devices"]
 fn a_device_that_shrinks_fences_the_node() {
-    if !super::has_loop_devices() {
-        return;
-    }
+    super::require_loop_devices();
     check_self_fence("a device that shrinks", |device| {
         device.file.as_file().set_len(4096).unwrap();
         ok(Command::new("losetup").arg("--set-capacity").arg(device.path()));
@@ -88,9 +86,7 @@ fn a_device_that_shrinks_fences_the_node() {
 #[test]
 #[ignore = "host tier: needs root and loop devices"]
 fn a_device_that_becomes_read_only_fences_the_node() {
-    if !super::has_loop_devices() {
-        return;
-    }
+    super::require_loop_devices();
     check_self_fence("a device that becomes read-only", |device| {
         ok(Command::new("blockdev").arg("--setro").arg(device.path()));
     });

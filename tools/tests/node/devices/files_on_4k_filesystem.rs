@@ -9,9 +9,7 @@ const SCRIPT: &str = include_str!("files_on_4k_filesystem.sh");
 #[test]
 #[ignore = "host tier: needs root, loop devices and e2fsprogs"]
 fn heartbeat_files_work_with_4096_byte_sectors() {
-    if !super::has_loop_devices() {
-        return;
-    }
+    super::require_loop_devices();
     let device = Device::new(64 << 20, 4096);
     let env = TestEnv::new();
 

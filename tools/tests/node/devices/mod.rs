@@ -10,20 +10,15 @@ mod sector_sizes;
 mod slot_conflict;
 mod stalled_journal;
 
-use std::process::Command;
+use crate::common::{require_file, require_fuse, require_root};
 
-use crate::common::{can_mount, has_file, is_root, skip};
-
-fn has_loop_devices() -> bool {
-    is_root("block devices") && can_mount() && has_file("/dev/loop-control", "block devices")
+fn require_loop_devices() {
+    require_root();
+    require_fuse();
+    require_file("/dev/loop-control");
 }
 
-fn has_ocfs2_tools() -> bool {
-    for tool in ["mkfs.ocfs2", "debugfs.ocfs2"] {
-        if let Err(error) = Command::new(tool).arg("-V").output() {
-            skip(&format!("OCFS2 volumes: no {tool} (package ocfs2-tools): {error}"));
-            return false;
-        }
-    }
-    true
+fn require_ocfs2_tools() {
+    require_file("/sbin/mkfs.ocfs2");
+    require_file("/sbin/debugfs.ocfs2");
 }

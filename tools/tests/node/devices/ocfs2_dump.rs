@@ -94,9 +94,8 @@ fn debugfs_row(line: &str) -> Option<Row> {
 #[test]
 #[ignore = "host tier: needs root, loop devices and ocfs2-tools"]
 fn dump_and_debugfs_show_the_same_slots() {
-    if !super::has_loop_devices() || !super::has_ocfs2_tools() {
-        return;
-    }
+    super::require_loop_devices();
+    super::require_ocfs2_tools();
     let device = Device::new(64 << 20, 512);
     mkfs(&device, &["-M", "local", "-b", "4096", "-C", "4096", "-N", "2"]);
     let layout = layout_of(&json(&device, &[]));
@@ -177,9 +176,8 @@ fn check_volume(sector: u32, megabytes: u64, options: &[&str]) {
 #[test]
 #[ignore = "host tier: needs root, loop devices and ocfs2-tools"]
 fn dump_finds_the_heartbeat_area_of_every_kind_of_volume() {
-    if !super::has_loop_devices() || !super::has_ocfs2_tools() {
-        return;
-    }
+    super::require_loop_devices();
+    super::require_ocfs2_tools();
 
     for block in ["512", "1024", "2048", "4096"] {
         check_volume(512, 64, &["-M", "local", "-b", block, "-C", "4096", "-N", "2"]);

@@ -28,9 +28,7 @@ fn try_second_region(daemon: &DeviceNode, start_block: u64, device: &File) -> Re
 #[test]
 #[ignore = "host tier: needs root and loop devices"]
 fn overlap_is_detected_through_other_devices() {
-    if !super::has_loop_devices() {
-        return;
-    }
+    super::require_loop_devices();
     let device = Device::new(1 << 20, 512);
     let daemon = DeviceNode::new(1, 31);
     assert_eq!(daemon.start(LAYOUT, &device.open()), Ok(()));

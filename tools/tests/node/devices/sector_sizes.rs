@@ -34,17 +34,13 @@ fn check_slots(sector: u32, own: u8) {
 #[test]
 #[ignore = "host tier: needs root and loop devices"]
 fn only_the_own_slot_is_written_with_512_byte_sectors() {
-    if !super::has_loop_devices() {
-        return;
-    }
+    super::require_loop_devices();
     check_slots(512, 3);
 }
 
 #[test]
 #[ignore = "host tier: needs root and loop devices"]
 fn only_the_own_slot_is_written_with_4096_byte_sectors() {
-    if !super::has_loop_devices() {
-        return;
-    }
+    super::require_loop_devices();
     check_slots(4096, 2);
 }

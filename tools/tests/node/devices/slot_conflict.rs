@@ -20,9 +20,7 @@ const HALF_PERIOD: Duration = Duration::from_secs(1);
 #[test]
 #[ignore = "host tier: needs root and loop devices"]
 fn duplicate_node_number() {
-    if !super::has_loop_devices() {
-        return;
-    }
+    super::require_loop_devices();
     let device = Device::new(1 << 16, 512);
     let mut first = DeviceNode::new(1, 5);
     let mut second = DeviceNode::new(1, 5);

@@ -15,9 +15,7 @@ fn a_stalled_overlay_stops_only_its_own_disks() {
 }
 
 fn run(script: &str) {
-    if !super::has_loop_devices() {
-        return;
-    }
+    super::require_loop_devices();
     let env = TestEnv::new();
 
     let mut shell = env.external("unshare");

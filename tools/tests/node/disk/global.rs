@@ -70,9 +70,7 @@ fn start_regions(daemon: &Daemon, disks: &[NamedTempFile; 4]) {
 #[test]
 #[ignore = "host tier: takes a minute"]
 fn a_node_that_loses_half_of_its_regions_is_fenced() {
-    if !can_mount() {
-        return;
-    }
+    require_fuse();
     // Each disk hangs at its 32nd request, so the regions fail in the order in which they start. A region
     // makes one initial read, and then two requests every 2 s. R0 therefore hangs 30 s after its start. Its
     // write timeout expires 4 s later.

@@ -18,7 +18,7 @@ use tempfile::NamedTempFile;
 use uo2cb_node::mountpoint;
 use uo2cb_test_support::poll::until_some;
 
-use crate::common::{Daemon, TestEnv, can_mount, configfs_setup, until};
+use crate::common::{Daemon, TestEnv, configfs_setup, require_fuse, until};
 
 /// The tolerated delay on a busy host, in seconds. Exact timing is tested in virtual time and against a real
 /// kernel. These tests only check that nothing happens too early or hangs.

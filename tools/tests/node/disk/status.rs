@@ -20,10 +20,9 @@ impl Daemon {
 }
 
 #[test]
+#[needs(Fuse)]
 fn shows_a_hung_disk() {
-    if !can_mount() {
-        return;
-    }
+    require_fuse();
     let disk = disk();
     let mut daemon = Daemon::new(31, "--disk-fault hang=write@7..");
     assert_eq!(daemon.env.status().regions[0].phase, Some(RegionPhase::NoDevice));
@@ -56,10 +55,9 @@ fn shows_a_hung_disk() {
 }
 
 #[test]
+#[needs(Fuse)]
 fn follows_renamed_and_deleted_files() {
-    if !can_mount() {
-        return;
-    }
+    require_fuse();
     let dirs = [0; 2].map(|_| tempfile::tempdir().unwrap());
     let paths = dirs.each_ref().map(|dir| fs::canonicalize(dir).unwrap().join("disk.img"));
     let daemon = Daemon::new(31, "");
@@ -98,16 +96,17 @@ fn follows_renamed_and_deleted_files() {
 }
 
 /// Starts two connected nodes. Their timeouts are so long that a fault takes no node down during a test.
-fn start_lab_with_long_timeouts() -> Option<Labs> {
-    let labs = Labs::of(User::Current)?;
+fn start_lab_with_long_timeouts() -> Labs {
+    let labs = Labs::of(User::Current);
     labs.ok("lab up --nodes 2 --fast-clock --set dead_threshold=300");
     labs.ok("lab wait connected n2 --on 1");
-    Some(labs)
+    labs
 }
 
 #[test]
+#[needs(Fuse, Namespaces)]
 fn shows_the_overdue_heartbeat_of_a_killed_peer() {
-    let Some(labs) = start_lab_with_long_timeouts() else { return };
+    let labs = start_lab_with_long_timeouts();
 
     labs.ok("lab kill 2");
     labs.ok("lab sleep 12s");
@@ -121,8 +120,9 @@ fn shows_the_overdue_heartbeat_of_a_killed_peer() {
 }
 
 #[test]
+#[needs(Fuse, Namespaces)]
 fn shows_the_overdue_heartbeat_of_the_local_node() {
-    let Some(labs) = start_lab_with_long_timeouts() else { return };
+    let labs = start_lab_with_long_timeouts();
 
     labs.ok("lab disk-fault 1 hang");
     labs.ok("lab sleep 12s");

@@ -151,13 +151,14 @@ fn a_node_that_was_reset_equals_a_new_one() {
 }
 
 #[test]
+#[needs(Fuse)]
 fn a_reset_restores_a_node_with_an_initial_cluster() {
     compare_with_a_new_node([2]);
 }
 
 fn compare_with_a_new_node(seeds: impl IntoIterator<Item = u64>) {
     for seed in seeds {
-        let Some(env) = TestEnv::mountable() else { return };
+        let env = TestEnv::mountable();
         let port = reserve();
         let options = match seed % 4 {
             0 => String::new(),

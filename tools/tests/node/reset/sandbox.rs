@@ -4,7 +4,7 @@ use std::process::Command;
 
 use uo2cb_test_support::restriction::deny_call;
 
-use crate::common::labs::can_unshare;
+use crate::common::labs::require_namespaces;
 use crate::common::{TestEnv, User, expect_error, for_each_user, ok};
 
 const CLUSTER: &str = "--heartbeat-mode user --nodes n1=192.0.2.1,n2=192.0.2.2 --local n1 --region R";
@@ -17,13 +17,14 @@ fn script(env: &TestEnv, options: &str, script: &str) -> Command {
     command
 }
 
-fn sandbox_env(user: User) -> Option<TestEnv> {
-    let env = TestEnv::for_user(user)?;
-    can_unshare(user).then_some(env)
+fn sandbox_env(user: User) -> TestEnv {
+    let env = TestEnv::for_user(user);
+    require_namespaces(user);
+    env
 }
 
 fn the_sandbox_restores_its_files(user: User) {
-    let Some(env) = sandbox_env(user) else { return };
+    let env = sandbox_env(user);
     ok(&mut script(&env, CLUSTER, RESTORE_FILES));
 }
 
@@ -31,7 +32,7 @@ fn the_sandbox_restores_its_files(user: User) {
 #[ignore = "host tier: needs root"]
 fn the_mounted_fallback_restores_its_files() {
     // The filter sets `no_new_privs`, so an ordinary user could not mount through fusermount3.
-    let Some(env) = TestEnv::for_root("mounting under a seccomp filter") else { return };
+    let env = TestEnv::for_root();
     let mut command = script(&env, CLUSTER, RESTORE_FILES);
     let status = ok(deny_call(&mut command, libc::SYS_pivot_root).env("UO2CB_FALLBACK", "allow"));
     assert!(status.contains("uo2cb-fallback"), "{status}");
@@ -46,12 +47,12 @@ fn the_shadow_fallback_restores_its_files() {
 }
 
 fn locks_sysctls_and_units_are_restored(user: User) {
-    let Some(env) = sandbox_env(user) else { return };
+    let env = sandbox_env(user);
     ok(&mut script(&env, CLUSTER, include_str!("restore_locks_sysctls_units.sh")));
 }
 
 fn modules_and_mounts_are_restored(user: User) {
-    let Some(env) = sandbox_env(user) else { return };
+    let env = sandbox_env(user);
     let load = "modprobe ocfs2_stack_o2cb; mount -t configfs configfs /sys/kernel/config
         mkdir /sys/kernel/config/cluster/c; mount -t ocfs2_dlmfs ocfs2_dlmfs /dlm";
     let unload = "umount /sys/kernel/config; mount -t configfs configfs config
@@ -62,13 +63,14 @@ fn modules_and_mounts_are_restored(user: User) {
     }
 }
 
-for_each_user!(the_sandbox_restores_its_files);
-for_each_user!(locks_sysctls_and_units_are_restored);
-for_each_user!(modules_and_mounts_are_restored);
+for_each_user!(the_sandbox_restores_its_files, needs(Fuse, Namespaces));
+for_each_user!(locks_sysctls_and_units_are_restored, needs(Fuse, Namespaces));
+for_each_user!(modules_and_mounts_are_restored, needs(Fuse, Namespaces));
 
 #[test]
+#[needs(Fuse, Namespaces)]
 fn files_outside_the_sandbox_are_never_removed() {
-    let Some(env) = sandbox_env(User::Current) else { return };
+    let env = sandbox_env(User::Current);
     env.create_dirs(&["data"]);
     env.write("data/file", "kept");
 

@@ -1,7 +1,7 @@
 //! A node whose tree has been unmounted must leave later mounts alone. Before Linux 6.8, these can have the same
 //! mount ID, so the tests also run in a guest; see `old_kernel`.
 
-use crate::common::labs::can_unshare;
+use crate::common::labs::require_namespaces;
 use crate::common::{TestEnv, User, ok};
 
 /// Set where no other process mounts anything, so that a test can insist on getting the freed ID.
@@ -17,10 +17,8 @@ enum Connection {
 
 #[track_caller]
 fn assert_survives(replacement: &str, signal: &str, connection: Connection) {
-    let Some(env) = TestEnv::mountable() else { return };
-    if !can_unshare(User::Current) {
-        return;
-    }
+    let env = TestEnv::mountable();
+    require_namespaces(User::Current);
     let keep_copy = (connection == Connection::KeptOpen).to_string();
 
     let mut script = env.external("unshare");
@@ -35,21 +33,25 @@ fn assert_survives(replacement: &str, signal: &str, connection: Connection) {
 }
 
 #[test]
+#[needs(Fuse, Namespaces)]
 fn stop_leaves_a_tmpfs_while_a_copy_of_the_tree_exists() {
     assert_survives("tmpfs", STOP, Connection::KeptOpen);
 }
 
 #[test]
+#[needs(Fuse, Namespaces)]
 fn stop_leaves_a_tmpfs() {
     assert_survives("tmpfs", STOP, Connection::Closed);
 }
 
 #[test]
+#[needs(Fuse, Namespaces)]
 fn stop_leaves_another_node() {
     assert_survives("node", STOP, Connection::Closed);
 }
 
 #[test]
+#[needs(Fuse, Namespaces)]
 fn self_fence_leaves_another_node() {
     assert_survives("node", SELF_FENCE, Connection::Closed);
 }

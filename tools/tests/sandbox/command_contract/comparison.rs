@@ -7,14 +7,12 @@ use uo2cb_test_support::restriction::Restriction;
 use super::fixture::lab;
 use super::launcher::Launcher;
 use super::{cases, differences};
-use crate::common::labs::{Labs, can_unshare};
-use crate::common::{TestEnv, User, has_file, kernel, nobody_can_mount, ok};
+use crate::common::labs::{Labs, require_namespaces};
+use crate::common::{TestEnv, User, kernel, ok, require_file, require_fuse_for_nobody};
 
 /// Fails unless exactly the cases differ that `differences.txt` lists for these kinds of launcher.
 fn compare(launcher: &Launcher<'_>, kinds: &[&str]) {
-    if !has_file(cases::PERL, "the contract of commands") {
-        return;
-    }
+    require_file(cases::PERL);
     let env = TestEnv::new();
     let direct = Launcher::direct(&env);
 
@@ -36,21 +34,21 @@ const RELAY: &[&str] = &["relay"];
 const SEVERAL_NODES: &[&str] = &["relay", "several-nodes"];
 
 fn compare_lab_run(arguments: &str, kinds: &[&str]) {
-    let Some(labs) = lab() else { return };
+    let labs = lab();
     compare(&Launcher::new(&labs, &format!("lab run {arguments}")), kinds);
 }
 
 #[test]
+#[needs(Fuse, Namespaces, "/usr/bin/perl")]
 fn run() {
-    let Some(env) = TestEnv::mountable() else { return };
-    if !can_unshare(User::Current) {
-        return;
-    }
+    let env = TestEnv::mountable();
+    require_namespaces(User::Current);
 
     compare(&Launcher::new(&env, "run"), RELAY);
 }
 
 #[test]
+#[needs(Fuse, Namespaces, "/usr/bin/perl")]
 fn lab_run() {
     compare_lab_run("1", RELAY);
 }
@@ -82,10 +80,7 @@ fn lab_run_on_several_nodes() {
 #[test]
 #[ignore = "host tier: slow, and depends on the user"]
 fn rust_lab() {
-    if Labs::with_namespaces(User::Current).is_none() {
-        return;
-    }
-    let env = TestEnv::new();
+    let env = Labs::with_namespaces(User::Current);
     let builder = uo2cb::lab::Lab::builder().program(env.program()).dir(env.path("lab"));
     let lab = builder.up("--mode user --nodes 1").unwrap();
 
@@ -94,6 +89,7 @@ fn rust_lab() {
 }
 
 #[test]
+#[needs("/usr/bin/perl")]
 fn run_in_the_shadow_fallback() {
     compare(&Launcher::new(&TestEnv::new(), "run").with_variable("UO2CB_FALLBACK", "force"), RELAY);
 }
@@ -112,16 +108,16 @@ fn lab_run_in_the_shadow_fallback() {
 #[test]
 #[ignore = "host tier: needs root, to imitate a host without user namespaces"]
 fn run_in_the_mounted_fallback() {
-    if nobody_can_mount("the mounted fallback") {
-        let env = TestEnv::owned_by_nobody();
-        compare(&Launcher::restricted(&env, "run", Restriction::NoUserNamespaces), RELAY);
-    }
+    require_fuse_for_nobody();
+
+    let env = TestEnv::owned_by_nobody();
+    compare(&Launcher::restricted(&env, "run", Restriction::NoUserNamespaces), RELAY);
 }
 
 #[test]
 #[ignore = "vm tier: needs QEMU"]
 fn lab_run_in_a_guest() {
-    let Some(kernel) = kernel() else { return };
+    let kernel = kernel();
     let labs = Labs { env: TestEnv::new() };
     ok(labs.command("lab up --vm --mode user --nodes 2 --kernel-image").arg(kernel));
 

@@ -3,8 +3,8 @@
 use crate::common::User;
 use crate::common::labs::Labs;
 
-pub(super) fn lab() -> Option<Labs> {
-    let labs = Labs::with_namespaces(User::Current)?;
+pub(super) fn lab() -> Labs {
+    let labs = Labs::with_namespaces(User::Current);
     labs.ok("lab up --mode user --nodes 2");
-    Some(labs)
+    labs
 }

@@ -14,8 +14,9 @@ use crate::common::{TestEnv, ok, until};
 
 /// The supervisor, `lab run` and its helpers must not leave the killed processes to PID 1.
 #[test]
+#[needs(Fuse, Namespaces)]
 fn a_killed_node_leaves_no_orphans() {
-    let Some(labs) = lab() else { return };
+    let labs = lab();
     let kill_own_node = "uo2cb lab kill 1; exec sleep 1000";
     assert_eq!(cases::orphans_of(&Launcher::new(&labs, "lab run 1"), kill_own_node), "signal 9, 0 orphans");
 
@@ -27,8 +28,9 @@ fn a_killed_node_leaves_no_orphans() {
 
 /// The first command is an ancestor of the sandbox that the node's commands share.
 #[test]
+#[needs(Fuse, Namespaces)]
 fn the_shared_sandbox_has_few_processes_and_survives_sigterm() {
-    let Some(labs) = lab() else { return };
+    let labs = lab();
     let launcher = Launcher::new(&labs, "lab run 1 --shared-namespaces --log");
     let count_and_select = |root| {
         let all = cases::whole_tree(root);
@@ -44,8 +46,9 @@ fn the_shared_sandbox_has_few_processes_and_survives_sigterm() {
 
 /// The reader starts only after the time for which `lab run` waits for background processes.
 #[test]
+#[needs(Fuse, Namespaces)]
 fn a_handled_signal_does_not_cut_the_output() {
-    let Some(labs) = lab() else { return };
+    let labs = lab();
     let script = r#"mkfifo fifo; { until [ -e done ]; do sleep 0.1; done; sleep 4; grep -c x; } <fifo &
         "$@" sh -c 'finish() { yes x | head -n 50000; touch done; exit 0; }
             trap finish USR1; touch ready; while sleep 0.1; do :; done' >fifo &
@@ -56,8 +59,9 @@ fn a_handled_signal_does_not_cut_the_output() {
 }
 
 #[test]
+#[needs(Fuse, Namespaces)]
 fn a_reset_socket_is_an_empty_input() {
-    let Some(labs) = lab() else { return };
+    let labs = lab();
     let (mut input, peer) = UnixStream::pair().unwrap();
     input.write_all(b"unread").unwrap();
     drop(peer);

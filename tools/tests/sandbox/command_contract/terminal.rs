@@ -5,9 +5,9 @@
 
 use super::cases::{PERL, SIGNAL_COUNTER};
 use super::fixture::lab;
-use crate::common::labs::can_unshare;
+use crate::common::labs::require_namespaces;
 use crate::common::terminal::Terminal;
-use crate::common::{TestEnv, User, has_file, processes, until};
+use crate::common::{TestEnv, User, processes, require_file, until};
 
 const PROMPT: &str = "outer> ";
 
@@ -67,9 +67,8 @@ fn a_hangup_reaches_the_command(env: &TestEnv, run: &str) {
 }
 
 fn check(env: &TestEnv, variables: &str, arguments: &str) {
-    if !has_file("/usr/bin/script", "commands on a terminal") || !has_file(PERL, "commands on a terminal") {
-        return;
-    }
+    require_file("/usr/bin/script");
+    require_file(PERL);
     processes::restore_signals_in_children();
     env.write("counter.pl", SIGNAL_COUNTER);
     let run = format!("{variables} {} {arguments} --", env.quoted_program());
@@ -87,22 +86,23 @@ fn check(env: &TestEnv, variables: &str, arguments: &str) {
 }
 
 #[test]
+#[needs(Fuse, Namespaces, "/usr/bin/perl", "/usr/bin/script")]
 fn run() {
-    let Some(env) = TestEnv::mountable() else { return };
-    if !can_unshare(User::Current) {
-        return;
-    }
+    let env = TestEnv::mountable();
+    require_namespaces(User::Current);
 
     check(&env, "", "run");
 }
 
 #[test]
+#[needs("/usr/bin/perl", "/usr/bin/script")]
 fn run_in_the_shadow_fallback() {
     check(&TestEnv::new(), "UO2CB_FALLBACK=force", "run");
 }
 
 #[test]
+#[needs(Fuse, Namespaces, "/usr/bin/perl", "/usr/bin/script")]
 fn lab_run_with_shared_namespaces_and_log() {
-    let Some(labs) = lab() else { return };
+    let labs = lab();
     check(&labs, "", "lab run 1 --shared-namespaces --log");
 }

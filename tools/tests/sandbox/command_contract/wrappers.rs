@@ -12,7 +12,7 @@ use super::launcher::Launcher;
 use crate::common::labs::Labs;
 use crate::common::terminal::Terminal;
 use crate::common::{
-    KillOnDrop, TestEnv, User, has_file, is_root, kill, ok, stdout_lines, until, wait_for_exit,
+    KillOnDrop, TestEnv, User, kill, ok, require_file, require_root, stdout_lines, until, wait_for_exit,
 };
 
 /// In each script, `"$@"` is the command.
@@ -64,8 +64,9 @@ fn compare_control_runs(labs: &Labs, wrapper: &str) {
 }
 
 #[test]
+#[needs(Fuse, Namespaces)]
 fn timeout_and_a_shell_job() {
-    let Some(labs) = lab() else { return };
+    let labs = lab();
     for wrapper in SHELL_WRAPPERS {
         compare_runs(&labs, wrapper);
         compare_control_runs(&labs, wrapper);
@@ -75,7 +76,7 @@ fn timeout_and_a_shell_job() {
 #[test]
 #[ignore = "host tier: needs make"]
 fn make() {
-    let Some(labs) = lab() else { return };
+    let labs = lab();
     compare_runs(&labs, MAKE);
     compare_control_runs(&labs, MAKE);
 }
@@ -99,11 +100,11 @@ fn signals_from_timeout(env: &TestEnv, session: &str, options: &str, signal: i32
 
 /// A second signal would cut the command's cleanup short.
 #[test]
+#[needs(Fuse, Namespaces, "/usr/bin/perl", "/usr/bin/script")]
 fn an_expired_timeout_signals_once() {
-    let Some(labs) = lab() else { return };
-    if !has_file("/usr/bin/script", "commands on a terminal") || !has_file(PERL, "commands on a terminal") {
-        return;
-    }
+    let labs = lab();
+    require_file("/usr/bin/script");
+    require_file(PERL);
 
     for (session, options, signal) in [
         ("", "--kill-after 600", libc::SIGTERM),
@@ -124,10 +125,9 @@ fn an_expired_timeout_signals_once() {
 #[test]
 #[ignore = "host tier: needs root"]
 fn a_signal_from_outside_a_container_is_not_attributed_to_timeout() {
-    if !is_root("a PID namespace") || !has_file(PERL, "signals into a container") {
-        return;
-    }
-    let Some(labs) = Labs::with_namespaces(User::Current) else { return };
+    require_root();
+    require_file(PERL);
+    let labs = Labs::with_namespaces(User::Current);
 
     let container = ["unshare", "--pid", "--fork", "--kill-child", "--mount-proc"];
     let wrapper = [&container[..], &["timeout", "600", "sh", "-c", r#""$@"; exit"#, "sh"]].concat();
@@ -152,11 +152,10 @@ fn a_signal_from_outside_a_container_is_not_attributed_to_timeout() {
 }
 
 #[test]
+#[needs(Fuse, Namespaces, "/usr/bin/perl")]
 fn a_script_that_dies_of_a_signal_to_its_group_adds_no_signal() {
-    let Some(labs) = Labs::with_namespaces(User::Current) else { return };
-    if !has_file(PERL, "signals to a script") {
-        return;
-    }
+    let labs = Labs::with_namespaces(User::Current);
+    require_file(PERL);
 
     // cat(1) ends when the command has exited.
     let wrapper = r#"setsid sh -c 'echo $$ >pid; "$@"; exit' sh "$@" | cat >output"#;
@@ -174,8 +173,9 @@ fn a_script_that_dies_of_a_signal_to_its_group_adds_no_signal() {
 }
 
 #[test]
+#[needs(Fuse, Namespaces)]
 fn a_signal_from_timeout_reaches_the_children_of_the_command() {
-    let Some(labs) = lab() else { return };
+    let labs = lab();
     // The shell runs its trap only after its child has exited.
     let job = "trap 'echo cleanup; exit' HUP; sh -c 'echo ready; exec sleep 600'";
 

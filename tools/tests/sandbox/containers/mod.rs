@@ -15,7 +15,7 @@ const ALLOW_FALLBACK: &str = "--env UO2CB_FALLBACK=allow";
 #[test]
 #[ignore = "host tier: needs root and runc"]
 fn the_fallbacks_run_directory_is_not_limited_like_dev_shm() {
-    let Some(container) = Container::start(Engine::Docker, ALLOW_FALLBACK) else { return };
+    let container = Container::start(Engine::Docker, ALLOW_FALLBACK);
     let script = r#"check='echo \#!/bin/sh >/run/hook; chmod +x /run/hook; /run/hook; fallocate -l 70M /run/large'
         uo2cb run -- sh -ec "$check"
         uo2cb lab up --nodes 1 --mode user >&2
@@ -34,7 +34,7 @@ fn the_fallbacks_run_directory_is_not_limited_like_dev_shm() {
 fn commands_leave_no_zombies_under_a_pid_1_that_does_not_reap() {
     let mut zombies = Vec::new();
     for options in [ALLOW_FALLBACK, &remedies::documented_options()] {
-        let Some(container) = Container::start(Engine::Docker, options) else { return };
+        let container = Container::start(Engine::Docker, options);
         ok(&mut container.shell("uo2cb lab up --nodes 2 --mode user"));
 
         let mut previous_count = 0;

@@ -53,7 +53,7 @@ fn the_documented_options_work() {
             (options_for("Only `uo2cb mount`"), MOUNT),
             (format!("--user 2000 {}", options_for("Only `uo2cb mount`")), MOUNT),
         ] {
-            let Some(container) = Container::start(engine, &options) else { return };
+            let container = Container::start(engine, &options);
             ok(&mut container.shell(script));
         }
     }
@@ -70,13 +70,13 @@ fn both_remedies_for_a_denied_sandbox_work() {
         (Engine::Podman, admin.into(), "lacks CAP_NET_ADMIN"),
         (Engine::Docker, format!("{admin} --cap-drop SETPCAP"), "CAP_SETPCAP"),
     ] {
-        let Some(container) = Container::start(engine, &options) else { return };
+        let container = Container::start(engine, &options);
         let message = expect_error(&mut container.shell("uo2cb run -- true"), 125, denial);
 
         assert_contains_all(&message, &["set UO2CB_FALLBACK=allow"]);
         ok(&mut container.shell("UO2CB_FALLBACK=allow uo2cb run -- true"));
 
-        let container = Container::start(engine, &format!("{options} {}", options_in(&message))).unwrap();
+        let container = Container::start(engine, &format!("{options} {}", options_in(&message)));
         ok(&mut container.shell(NEEDS_EVERYTHING));
     }
 }
@@ -87,16 +87,13 @@ fn the_remedy_for_network_faults_works() {
     for options in
         ["--user 2000", "--device /dev/fuse --cap-add SYS_ADMIN --cap-drop SYS_CHROOT --cap-add NET_ADMIN"]
     {
-        let Some(container) = Container::start(Engine::Podman, &format!("{options} --cap-add NET_RAW"))
-        else {
-            return;
-        };
+        let container = Container::start(Engine::Podman, &format!("{options} --cap-add NET_RAW"));
         let message = stderr_of(&mut container.shell("uo2cb lab up --mode user --net namespaces"));
         assert_contains_all(&message, &["cannot create"]);
         assert_eq!(message.contains("run as root"), options.contains("--user"), "{message}");
 
         let options = format!("{options} --user 0 {}", options_in(&message));
-        ok(&mut Container::start(Engine::Podman, &options).unwrap().shell(NEEDS_EVERYTHING));
+        ok(&mut Container::start(Engine::Podman, &options).shell(NEEDS_EVERYTHING));
     }
 }
 
@@ -104,11 +101,7 @@ fn the_remedy_for_network_faults_works() {
 #[test]
 #[ignore = "host tier: needs root and runc"]
 fn the_remedy_for_disabled_user_namespaces_works() {
-    let Some(container) =
-        Container::start(Engine::Docker, &options_for("All but `uo2cb mount`, as any user"))
-    else {
-        return;
-    };
+    let container = Container::start(Engine::Docker, &options_for("All but `uo2cb mount`, as any user"));
 
     let script = r#"exec unshare --map-root-user sh -ec '
         run() { setpriv --bounding-set -sys_admin uo2cb run -- true; }
@@ -132,7 +125,7 @@ fn the_remedies_for_a_denied_mount_work() {
     ] {
         let mut options = format!("{ALLOW_FALLBACK} {user}");
         for denial in ["/dev/fuse does not exist", cause] {
-            let Some(container) = Container::start(Engine::Docker, &options) else { return };
+            let container = Container::start(Engine::Docker, &options);
             let message = expect_error(&mut container.shell(MOUNT), 1, denial);
             if message.contains("use `uo2cb run`") {
                 ok(&mut container.shell("uo2cb run -- true"));
@@ -140,14 +133,14 @@ fn the_remedies_for_a_denied_mount_work() {
             let user = if message.contains("run as root") { "--user 0" } else { "" };
             options = format!("{options} {user} {}", options_in(&message));
         }
-        ok(&mut Container::start(Engine::Docker, &options).unwrap().shell(MOUNT));
+        ok(&mut Container::start(Engine::Docker, &options).shell(MOUNT));
     }
 }
 
 #[test]
 #[ignore = "host tier: needs root and runc"]
 fn a_device_file_without_the_cgroups_permission_is_not_blamed_on_its_mode() {
-    let Some(container) = Container::start(Engine::Docker, "") else { return };
+    let container = Container::start(Engine::Docker, "");
     let mut mount = container.shell(&format!("mknod -m 666 /dev/fuse c 10 229; {MOUNT}"));
     let message = expect_error(&mut mount, 1, "cannot open /dev/fuse");
     assert_eq!(options_in(&message), "--device /dev/fuse");
@@ -158,14 +151,14 @@ fn a_device_file_without_the_cgroups_permission_is_not_blamed_on_its_mode() {
 #[ignore = "host tier: needs root and runc"]
 fn root_is_refused_only_what_the_container_denies() {
     let admin = "--device /dev/fuse --cap-add SYS_ADMIN";
-    let Some(container) = Container::start(Engine::Podman, admin) else { return };
+    let container = Container::start(Engine::Podman, admin);
     ok(&mut container.shell("uo2cb run --net host -- true"));
 
     // Podman's profile denies sethostname(2).
     let options = "--device /dev/fuse --security-opt systempaths=unconfined";
-    ok(&mut Container::start(Engine::Podman, options).unwrap().shell("uo2cb run -- true"));
+    ok(&mut Container::start(Engine::Podman, options).shell("uo2cb run -- true"));
 
-    let container = Container::start(Engine::Docker, admin).unwrap();
+    let container = Container::start(Engine::Docker, admin);
     ok(&mut container.shell("uo2cb lab up --nodes 1 --mode user; uo2cb lab run 1 --no-sandbox -- true"));
     expect_error(&mut container.shell("uo2cb lab run 1 -- true"), 125, "pivot_root(2) fails");
 }
@@ -175,10 +168,7 @@ fn root_is_refused_only_what_the_container_denies() {
 #[ignore = "host tier: needs root and runc"]
 fn a_lab_without_sandboxes_still_starts() {
     for (options, net) in [("--user 2000", "namespaces"), ("", "loopback")] {
-        let Some(container) = Container::start(Engine::Podman, &format!("--device /dev/fuse {options}"))
-        else {
-            return;
-        };
+        let container = Container::start(Engine::Podman, &format!("--device /dev/fuse {options}"));
         let script = format!("uo2cb lab up --mode user --net {net}; uo2cb lab kill 2; uo2cb lab down");
         expect_error(&mut container.shell(&script), 0, "`lab run` will need --no-sandbox");
     }

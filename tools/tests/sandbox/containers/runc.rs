@@ -11,7 +11,7 @@ use std::process::{Child, Command, Stdio};
 
 use serde_json::{Value, json};
 
-use crate::common::{TestEnv, has_file, is_root, ok, program, stdout_lines};
+use crate::common::{TestEnv, ok, program, require_file, require_root, stdout_lines};
 use crate::integrations::ci_examples::copy_examples;
 
 const RUNC: &str = "/usr/sbin/runc";
@@ -49,11 +49,10 @@ pub(super) struct Container {
 }
 
 impl Container {
-    pub(super) fn start(engine: Engine, options: &str) -> Option<Self> {
-        let what = "tests in runc";
-        if !(is_root(what) && has_file(RUNC, what) && has_file(engine.seccomp_profile(), what)) {
-            return None;
-        }
+    pub(super) fn start(engine: Engine, options: &str) -> Self {
+        require_root();
+        require_file(RUNC);
+        require_file(engine.seccomp_profile());
 
         let env = TestEnv::new();
         create_image(&env);
@@ -72,7 +71,7 @@ impl Container {
 
         runc.stdin.as_ref().unwrap().write_all(b"started\n").unwrap();
         assert_eq!(stdout_lines(&mut runc).next().as_deref(), Some("started"), "{engine:?} {options}");
-        Some(Self { runc, name, env })
+        Self { runc, name, env }
     }
 
     /// One step of a CI job: a shell that stops at the first error.

@@ -8,9 +8,9 @@ use super::ALLOW_FALLBACK;
 use super::runc::Engine::{Docker, Podman};
 use super::runc::{Container, Engine, SEARCH_PATH};
 use crate::common::{
-    AS_NOBODY, PYTHON, TestEnv, assert_contains_all, expect_error, expect_exit, has_file, ok,
+    AS_NOBODY, PYTHON, TestEnv, assert_contains_all, expect_error, expect_exit, ok, require_file,
 };
-use crate::integrations::ci_examples::{copy_examples, has_pytest};
+use crate::integrations::ci_examples::{copy_examples, require_pytest};
 
 const FUSE: &str = "--device /dev/fuse";
 const USER: &str = "--user 2000";
@@ -94,11 +94,11 @@ fn check_examples(shell: Shell<'_>, expected: Expected) {
     check_commands(shell, expected);
     assert_contains_all(&ok(&mut shell("unset UO2CB_FALLBACK; uo2cb demo")), &["Demo complete"]);
 
-    if has_pytest() {
-        let pytest = format!("{PYTHON} -m pytest --basetemp=tmp test_lab.py test_fencing.py test_tool.py");
-        let summary = if expected.run == Sandbox { "= 8 passed in " } else { "= 7 passed, 1 error in " };
-        assert_contains_all(&ok(&mut shell(&format!("{pytest} || true"))), &[summary]);
-    }
+    require_pytest();
+
+    let pytest = format!("{PYTHON} -m pytest --basetemp=tmp test_lab.py test_fencing.py test_tool.py");
+    let summary = if expected.run == Sandbox { "= 8 passed in " } else { "= 7 passed, 1 error in " };
+    assert_contains_all(&ok(&mut shell(&format!("{pytest} || true"))), &[summary]);
 }
 
 fn check_without_tmp(shell: Shell<'_>, expected: Expected) {
@@ -110,9 +110,8 @@ fn check_without_tmp(shell: Shell<'_>, expected: Expected) {
 fn in_runc(engine: Engine, options: &[&str], check: fn(Shell<'_>, Expected), expected: Expected) {
     // Root needs no permission for a sandbox.
     let permission = if (expected.run, expected.lab) == (Sandbox, Sandbox) { "" } else { ALLOW_FALLBACK };
-    if let Some(container) = Container::start(engine, &format!("{permission} {}", options.join(" "))) {
-        check(&|script| container.shell(script), expected);
-    }
+    let container = Container::start(engine, &format!("{permission} {}", options.join(" ")));
+    check(&|script| container.shell(script), expected);
 }
 
 macro_rules! table {
@@ -157,11 +156,8 @@ table! {
 
 fn in_bubblewrap(options: &str, expected: Expected) {
     const BWRAP: &str = "/usr/bin/bwrap";
-    let what = "tests in bubblewrap";
-    let Some(env) = TestEnv::for_nobody(what) else { return };
-    if !has_file(BWRAP, what) {
-        return;
-    }
+    let env = TestEnv::for_nobody();
+    require_file(BWRAP);
 
     chown(copy_examples(&env), Some(65534), Some(65534)).unwrap();
 

@@ -210,6 +210,6 @@ fn shared_commands_follow_their_node() {
 #[test]
 #[ignore = "host tier: needs root"]
 fn a_command_can_change_its_user_if_the_tracer_has_cap_sys_ptrace() {
-    let Some(env) = TestEnv::for_root("changing the user") else { return };
+    let env = TestEnv::for_root();
     assert_eq!(ok(&mut script(&env, "", "setpriv --reuid=65534 id -u")), "65534\n");
 }

@@ -6,8 +6,8 @@ use uo2cb_test_support::port::reserve;
 use uo2cb_test_support::restriction::Restriction;
 
 use super::fixture::NOTICE;
-use crate::common::labs::can_unshare;
-use crate::common::{PYTHON, TestEnv, User, assert_contains_all, expect_exit, has_file};
+use crate::common::labs::require_namespaces;
+use crate::common::{PYTHON, TestEnv, User, assert_contains_all, expect_exit, require_file};
 
 const NOBODY: u32 = 65534;
 const CALLS: &str = include_str!("signals_and_descriptors.py");
@@ -19,10 +19,8 @@ const SLOW: &str = "--call-fault mkdir:node/slow=delay:600s";
 /// Runs `uo2cb run OPTIONS -- COMMAND`, where the file `program` has the given text. Both fallbacks must print what
 /// the sandbox prints, and that must contain all of `expected`.
 fn compare(options: &str, command: &str, program: &str, expected: &[&str]) {
-    let Some(env) = TestEnv::mountable() else { return };
-    if !can_unshare(User::Current) {
-        return;
-    }
+    let env = TestEnv::mountable();
+    require_namespaces(User::Current);
 
     let run = |env: &TestEnv, configure: &dyn Fn(&mut Command) -> &mut Command| {
         env.write("program", program);
@@ -36,16 +34,16 @@ fn compare(options: &str, command: &str, program: &str, expected: &[&str]) {
     let (traced, _) = run(&TestEnv::new(), &|shell| shell.env("UO2CB_FALLBACK", "force"));
     assert_eq!(traced, sandboxed, "without /dev/fuse");
 
-    let Some(env) = TestEnv::for_nobody("the fallback with /dev/fuse") else { return };
+    let env = TestEnv::for_nobody();
     let (traced, errors) = run(&env, &|shell| Restriction::NoUserNamespaces.apply(shell, (NOBODY, NOBODY)));
     assert_contains_all(&errors, &[NOTICE]);
     assert_eq!(traced, sandboxed, "with /dev/fuse");
 }
 
 fn compare_python(options: &str, program: &str, cases: &str, expected: &[&str]) {
-    if has_file(PYTHON, "calls from Python") {
-        compare(options, &format!("{PYTHON} program {cases}"), program, expected);
-    }
+    require_file(PYTHON);
+
+    compare(options, &format!("{PYTHON} program {cases}"), program, expected);
 }
 
 #[test]
@@ -72,9 +70,7 @@ fn the_trees_are_in_every_mount_table() {
 #[test]
 #[ignore = "host tier: needs root and ocfs2-tools"]
 fn a_scan_finds_the_disk() {
-    if !has_file("/usr/sbin/mounted.ocfs2", "device scans") {
-        return;
-    }
+    require_file("/usr/sbin/mounted.ocfs2");
 
     let script = "uuid=0123456789ABCDEF0123456789ABCDEF
         mkfs.ocfs2 -q -x -F -N 2 -L scanned -U $uuid --cluster-stack=o2cb --cluster-name=c /dev/sdx >&2
@@ -138,7 +134,7 @@ fn a_terminated_call_to_a_paused_node_has_no_effect() {
 #[test]
 #[ignore = "host tier: needs root"]
 fn another_nodes_paused_mount_does_not_block_other_processes() {
-    let Some(env) = TestEnv::for_nobody("the fallback with /dev/fuse") else { return };
+    let env = TestEnv::for_nobody();
     env.write(
         "program",
         "kill -STOP $1; trap 'kill -CONT $1' EXIT

@@ -12,9 +12,10 @@ use uo2cb_test_support::restriction::Restriction;
 use super::fixture::NOTICE;
 use crate::checks::check_stack::{NO_FENCING, patched_example};
 use crate::common::{
-    PYTHON, TestEnv, assert_contains_all, expect_error, expect_exit, has_file, nobody_can_mount, ok,
+    PYTHON, TestEnv, assert_contains_all, expect_error, expect_exit, ok, require_file,
+    require_fuse_for_nobody,
 };
-use crate::integrations::ci_examples::{copy_examples, has_pytest};
+use crate::integrations::ci_examples::{copy_examples, require_pytest};
 
 const NOBODY: u32 = 65534;
 
@@ -24,12 +25,11 @@ struct Job {
 }
 
 impl Job {
-    fn new(restriction: Restriction) -> Option<Self> {
-        let what = "unprivileged CI jobs";
-        if !(nobody_can_mount(what) && has_file(PYTHON, what) && has_file("/usr/sbin/o2cb", what)) {
-            return None;
-        }
-        Some(Self { env: TestEnv::owned_by_nobody(), restriction })
+    fn new(restriction: Restriction) -> Self {
+        require_fuse_for_nobody();
+        require_file(PYTHON);
+        require_file("/usr/sbin/o2cb");
+        Self { env: TestEnv::owned_by_nobody(), restriction }
     }
 
     /// A shell that stops at the first error. Only root has to ask for the fallback.
@@ -57,9 +57,7 @@ macro_rules! for_each_restriction {
         #[test]
         #[ignore = "host tier: needs root, ocfs2-tools and pytest"]
         fn $test() {
-            if let Some(job) = super::Job::new(super::Restriction::$restriction) {
-                super::$name(&job);
-            }
+            super::$name(&super::Job::new(super::Restriction::$restriction));
         }
     };
 }
@@ -90,9 +88,7 @@ fn ocfs2_tools_register_a_cluster_and_heartbeat(job: &Job) {
 for_each_restriction!(ocfs2_tools_register_a_cluster_and_heartbeat);
 
 fn the_pytest_examples_pass(job: &Job) {
-    if !has_pytest() {
-        return;
-    }
+    require_pytest();
     // The fallback shares the host's network, and test_tool.py listens on a fixed address. Run one job at a time.
     let lock = fs::File::open(std::env::current_exe().unwrap()).unwrap();
     rustix::fs::flock(&lock, rustix::fs::FlockOperation::LockExclusive).unwrap();
@@ -127,7 +123,7 @@ for_each_restriction!(the_script_examples_pass);
 #[test]
 #[ignore = "host tier: needs root, ocfs2-tools and python3"]
 fn the_gitlab_job_catches_a_stack_that_ignores_a_failed_fence() {
-    let Some(job) = Job::new(Restriction::ContainerRoot) else { return };
+    let job = Job::new(Restriction::ContainerRoot);
     let stack = patched_example(&[]).replace(".returncode == 0", ".returncode is not None");
     create_executable::script(&job.env.path("buggy.py"), &stack);
 
@@ -200,7 +196,7 @@ for_each_restriction!(each_refusal_names_the_missing_facility);
 #[test]
 #[ignore = "host tier: needs root"]
 fn the_mounts_of_a_killed_command_are_removed_by_the_next() {
-    let Some(job) = Job::new(Restriction::NoUserNamespaces) else { return };
+    let job = Job::new(Restriction::NoUserNamespaces);
     // The tracer is paused first, so that it cannot clean up after the daemon. Its parent would clean up too.
     let script = r#"export TMPDIR=$PWD; mkfifo pids
         uo2cb run -- sh -c 'echo $PPID $(basename $UO2CB_RUNTIME_DIR/*.sock .sock) >pids; exec sleep 1000' &

@@ -27,7 +27,7 @@ type Outcomes = BTreeMap<String, String>;
 for_each_mode!(compare, ignore = "host tier: needs root and CPython's test suite");
 
 fn compare(mode: Mode) {
-    let Some(env) = mode.create_env() else { return };
+    let env = mode.create_env();
     env.write("cpython.py", include_str!("cpython.py"));
     mode.give_to_user(&env, "cpython.py");
     mode.create_dir(&env, "host");

@@ -45,7 +45,7 @@ impl Differences {
 
     /// Reports that `case` has no reference on this host.
     pub(super) fn skip(&mut self, case: &str, why: &str) {
-        crate::common::skip(&format!("{case}: {why}"));
+        println!("not compared: {case}: {why}");
         self.skipped.push(case.to_owned());
     }
 

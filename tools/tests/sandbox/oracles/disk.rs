@@ -8,7 +8,7 @@ use uo2cb_test_support::loop_device::LoopDevice;
 
 use super::differences::Differences;
 use super::fixture::{DEVICE, IMAGE, Mode, PATH, describe, for_each_mode, rows};
-use crate::common::{TestEnv, has_file, ok};
+use crate::common::{TestEnv, ok, require_file};
 
 struct Outcome {
     output: Output,
@@ -19,10 +19,8 @@ struct Outcome {
 for_each_mode!(compare, ignore = "host tier: needs loop devices, and the programs that it runs");
 
 fn compare(mode: Mode) {
-    let Some(env) = mode.create_env() else { return };
-    if !has_file("/dev/loop-control", "the comparison with a loop device") {
-        return;
-    }
+    let env = mode.create_env();
+    require_file("/dev/loop-control");
     ok(env.shell(include_str!("disk_inputs.sh")).env("PATH", PATH));
     let old = fs::read(env.path("old")).unwrap();
     let mut differences = Differences::new("disk", mode);

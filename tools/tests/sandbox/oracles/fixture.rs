@@ -4,8 +4,8 @@ use std::fs::File;
 use std::os::unix::fs::chown;
 use std::process::{Command, Output};
 
-use crate::common::labs::can_unshare;
-use crate::common::{TestEnv, User, is_root, text};
+use crate::common::labs::require_namespaces;
+use crate::common::{TestEnv, User, require_root, text};
 
 /// The file that [`Mode::under_uo2cb`] presents as [`DEVICE`].
 pub(super) const IMAGE: &str = "image";
@@ -39,19 +39,19 @@ impl Mode {
         if self == Self::Root { User::Current } else { User::Nobody }
     }
 
-    /// Creates a directory with a blank [`IMAGE`]. Reports a skip if the host does not support this mode.
-    pub(super) fn create_env(self) -> Option<TestEnv> {
+    /// Creates a directory with a blank [`IMAGE`].
+    pub(super) fn create_env(self) -> TestEnv {
         let user = self.user();
-        let is_supported = is_root("a comparison with the host")
-            && (self == Self::Fallback || (user.can_mount() && can_unshare(user)));
-        if !is_supported {
-            return None;
+        require_root();
+        if self != Self::Fallback {
+            user.require_fuse();
+            require_namespaces(user);
         }
 
         let env = if self == Self::Root { TestEnv::new() } else { TestEnv::owned_by_nobody() };
         File::create(env.path(IMAGE)).unwrap().set_len(IMAGE_BYTES).unwrap();
         self.give_to_user(&env, IMAGE);
-        Some(env)
+        env
     }
 
     /// Creates the directory `name` for the mode's user.

@@ -17,7 +17,7 @@ const NOT_FOUND: i32 = 127;
 for_each_mode!(compare, ignore = "host tier: needs root, and the programs that it runs");
 
 fn compare(mode: Mode) {
-    let Some(env) = mode.create_env() else { return };
+    let env = mode.create_env();
     let mut differences = Differences::new("programs", mode);
 
     for (index, [name, needs, script]) in rows(include_str!("programs.txt")).enumerate() {

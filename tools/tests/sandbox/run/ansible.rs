@@ -1,20 +1,20 @@
 //! Ansible in the sandbox.
 
-use super::fixture::{can_run, root_can_run};
-use crate::common::{AS_NOBODY, TestEnv, User, assert_contains_all, has_file, ok};
+use super::fixture::{require_root_sandbox, require_sandbox};
+use crate::common::{AS_NOBODY, TestEnv, User, assert_contains_all, ok, require_file};
 
-fn can_run_ansible() -> bool {
-    let what = "Ansible in the sandbox";
-    root_can_run() && has_file("/usr/bin/ansible-playbook", what) && has_file("/etc/init.d/o2cb", what)
+fn require_ansible() {
+    require_root_sandbox();
+    require_file("/usr/bin/ansible-playbook");
+    require_file("/etc/init.d/o2cb");
 }
 
 /// Runs the example as a user gets it from `uo2cb examples`, without root.
 #[test]
 #[ignore = "host tier: needs root, ansible-core, iproute2 and ocfs2-tools"]
 fn the_example_role_starts_the_cluster_and_is_idempotent() {
-    if !can_run_ansible() || !can_run(User::Nobody) {
-        return;
-    }
+    require_ansible();
+    require_sandbox(User::Nobody);
 
     let env = TestEnv::owned_by_nobody();
     let script = "for file in $(uo2cb examples | grep -o '^ansible/[^ ]*'); do
@@ -49,9 +49,7 @@ const PLAYBOOK: &str = "
 #[test]
 #[ignore = "host tier: needs root, ansible-core and ocfs2-tools"]
 fn service_facts_follow_the_systemd_module() {
-    if !can_run_ansible() {
-        return;
-    }
+    require_ansible();
 
     let script = "systemctl stop o2cb; o2cb add-cluster c; o2cb add-node c n1 --ip 192.0.2.1
         printf 'O2CB_ENABLED=true\\nO2CB_BOOTCLUSTER=c\\n' >/etc/default/o2cb

@@ -2,15 +2,13 @@
 
 use std::fs;
 
-use super::fixture::{can_run, create_disk};
+use super::fixture::{create_disk, require_sandbox};
 use crate::common::labs::Labs;
 use crate::common::table::{check_rows, check_table};
 use crate::common::{User, for_each_user, ok, text};
 
 fn rejected_devices_are_not_modified(user: User) {
-    if !can_run(user) {
-        return;
-    }
+    require_sandbox(user);
 
     let (env, _) = user.command(&[]);
     let images = ["a", "b"].map(|dir| env.path(dir).join("disk.img"));
@@ -30,13 +28,11 @@ fn rejected_devices_are_not_modified(user: User) {
         assert_eq!(fs::read_to_string(image).unwrap(), "something", "{image:?}");
     }
 }
-for_each_user!(rejected_devices_are_not_modified);
+for_each_user!(rejected_devices_are_not_modified, needs(Fuse, Namespaces));
 
 /// Tools that list disks must show the `--device` name, not the name of the loop device.
 fn disk_appears_under_its_given_name(user: User) {
-    if !can_run(user) {
-        return;
-    }
+    require_sandbox(user);
 
     let steps = [
         ("awk '{ print $4 }' /proc/partitions | grep -c '^sdx$'", "1"),
@@ -54,12 +50,10 @@ fn disk_appears_under_its_given_name(user: User) {
     create_disk(&env, user, 2 << 20);
     check_rows(command, &steps);
 }
-for_each_user!(disk_appears_under_its_given_name);
+for_each_user!(disk_appears_under_its_given_name, needs(Fuse, Namespaces));
 
 fn disk_name_may_include_directories(user: User) {
-    if !can_run(user) {
-        return;
-    }
+    require_sandbox(user);
 
     let (env, command) = user.command(&["--device", "disk=mapper/uo2cb/mpatha"]);
     create_disk(&env, user, 2 << 20);
@@ -80,7 +74,7 @@ fn disk_name_may_include_directories(user: User) {
         user.expect_error(&["--device", &format!("disk={name}"), "--", "true"], 2, message);
     }
 }
-for_each_user!(disk_name_may_include_directories);
+for_each_user!(disk_name_may_include_directories, needs(Fuse, Namespaces));
 
 /// Each row leaves the size at 64 KiB. The image starts as zeros.
 const RESIZING_ROWS: &str = r#"
@@ -99,9 +93,7 @@ printf other >file; printf x >file; cat file => x
 "#;
 
 fn disk_keeps_its_size(user: User) {
-    if !can_run(user) {
-        return;
-    }
+    require_sandbox(user);
 
     for mode in ["never", "force"] {
         let (env, mut command) = user.command(&["--device", "disk=sdx"]);
@@ -113,7 +105,7 @@ fn disk_keeps_its_size(user: User) {
         assert_eq!(fs::metadata(env.path("disk")).unwrap().len(), 64 << 10, "{mode}");
     }
 }
-for_each_user!(disk_keeps_its_size);
+for_each_user!(disk_keeps_its_size, needs(Fuse, Namespaces));
 
 /// Runs the rows with a file disk of 64 KiB, in the sandbox and in the fallback. Root would get a loop device.
 fn check_file_disk(user: User, rows: &str) {
@@ -140,11 +132,11 @@ umount /dev/sdx 2>/dev/null || grep -c /dev/sdx /proc/mounts => 0
 "#;
 
 fn a_truncation_takes_effect_or_fails(user: User) {
-    if can_run(user) {
-        check_file_disk(user, TRUNCATING_ROWS);
-    }
+    require_sandbox(user);
+
+    check_file_disk(user, TRUNCATING_ROWS);
 }
-for_each_user!(a_truncation_takes_effect_or_fails);
+for_each_user!(a_truncation_takes_effect_or_fails, needs(Fuse, Namespaces));
 
 const OWN_PATH_ROWS: &str = r#"
 printf old >/dev/sdx; truncate -s 0 disk; truncate -s 32K disk; tr -d '\0' </dev/sdx | wc -c => 0
@@ -154,11 +146,11 @@ sh -c 'printf new >/dev/stdout' 1<>disk; cat /dev/sdx => new
 "#;
 
 fn the_image_remains_an_ordinary_file_at_its_own_path(user: User) {
-    if can_run(user) {
-        check_file_disk(user, OWN_PATH_ROWS);
-    }
+    require_sandbox(user);
+
+    check_file_disk(user, OWN_PATH_ROWS);
 }
-for_each_user!(the_image_remains_an_ordinary_file_at_its_own_path);
+for_each_user!(the_image_remains_an_ordinary_file_at_its_own_path, needs(Fuse, Namespaces));
 
 /// The handler has no `SA_RESTART`, so it would interrupt any call that waits for the sandbox's init.
 const SIGNALED_WRITER: &str = r#"
@@ -167,20 +159,16 @@ const SIGNALED_WRITER: &str = r#"
     print $failed + 0"#;
 
 fn signals_do_not_interrupt_calls_on_other_files(user: User) {
-    if !can_run(user) {
-        return;
-    }
+    require_sandbox(user);
     let (env, mut command) = user.command(&["--device", "disk=sdx", "--", "perl", "-e", SIGNALED_WRITER]);
     create_disk(&env, user, 64 << 10);
 
     assert_eq!(ok(&mut command), "0");
 }
-for_each_user!(signals_do_not_interrupt_calls_on_other_files);
+for_each_user!(signals_do_not_interrupt_calls_on_other_files, needs(Fuse, Namespaces));
 
 fn a_node_uses_the_disk_under_its_name_and_is_found_as_its_user(user: User) {
-    if !can_run(user) {
-        return;
-    }
+    require_sandbox(user);
     let options =
         ["--device=disk=sdx", "--nodes=n1=127.0.0.1", "--local=n1", "--region=R=/dev/sdx", "--fast-clock"];
     let (env, command) = user.command(&options);
@@ -193,11 +181,12 @@ fn a_node_uses_the_disk_under_its_name_and_is_found_as_its_user(user: User) {
         uo2cb region stop R; uo2cb region start R /dev/sdx >/dev/null; cat /sys/kernel/config/cluster/c/heartbeat/R/dev => sdx"#;
     check_table(command, rows);
 }
-for_each_user!(a_node_uses_the_disk_under_its_name_and_is_found_as_its_user);
+for_each_user!(a_node_uses_the_disk_under_its_name_and_is_found_as_its_user, needs(Fuse, Namespaces));
 
 #[test]
+#[needs(Fuse, Namespaces)]
 fn the_slot_of_a_paused_node_on_the_host_is_refused() {
-    let Some(labs) = Labs::with_namespaces(User::Current) else { return };
+    let labs = Labs::with_namespaces(User::Current);
     labs.up_fast("--nodes 1");
     labs.ok("lab pause 1");
 
@@ -209,10 +198,9 @@ fn the_slot_of_a_paused_node_on_the_host_is_refused() {
 
 /// A file in /dlm is on FUSE, and has no direct I/O.
 #[test]
+#[needs(Fuse, Namespaces)]
 fn an_image_on_fuse_needs_direct_io() {
-    if !can_run(User::Current) {
-        return;
-    }
+    require_sandbox(User::Current);
     let (_env, command) = User::Current.command(&["--nodes=n1=127.0.0.1", "--local=n1"]);
     let rows = "
         mkdir /dlm/d /sys/kernel/config/cluster/c/heartbeat/R; touch /dlm/d/image; echo created => created

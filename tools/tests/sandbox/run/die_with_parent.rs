@@ -4,9 +4,10 @@
 use std::fs;
 use std::process::Stdio;
 
-use super::fixture::can_run;
+use super::fixture::require_sandbox;
 use crate::common::{
-    TestEnv, User, expect_error, for_each_user, has_file, has_terminated, ok, stderr_of, stdout_lines, until,
+    TestEnv, User, expect_error, for_each_user, has_terminated, ok, require_file, stderr_of, stdout_lines,
+    until,
 };
 
 /// Starts a node with the shell command `line`. Checks that the shell counts as the node's parent, and that
@@ -29,8 +30,9 @@ fn exits_with_the_shell(env: &TestEnv, line: &str) {
 }
 
 #[test]
+#[needs(Fuse)]
 fn a_node_outlives_wrapper_commands() {
-    let Some(env) = TestEnv::mountable() else { return };
+    let env = TestEnv::mountable();
     for line in [
         "\"$0\" mount config --die-with-parent\necho ready; cat",
         "timeout 100 \"$0\" mount config --die-with-parent\necho ready; cat",
@@ -42,8 +44,9 @@ fn a_node_outlives_wrapper_commands() {
 }
 
 #[test]
+#[needs(Fuse)]
 fn a_node_outlives_a_shell_that_only_starts_it() {
-    let Some(env) = TestEnv::mountable() else { return };
+    let env = TestEnv::mountable();
     for line in [
         r#"sh -c 'MOUNT >out 2>&1' "$0""#,
         r#"sh -c 'MOUNT 2>&1 | cat; echo done' "$0""#,
@@ -59,8 +62,9 @@ fn a_node_outlives_a_shell_that_only_starts_it() {
 }
 
 #[test]
+#[needs(Fuse)]
 fn a_node_exits_with_a_job_that_finishes() {
-    let Some(env) = TestEnv::mountable() else { return };
+    let env = TestEnv::mountable();
     env.write("job", r#""$1" mount config --die-with-parent"#);
     for line in [r#"exec sh job "$0""#, r#""$0" mount config --die-with-parent && sleep 1; true"#] {
         ok(&mut env.shell(line));
@@ -76,8 +80,9 @@ fn a_node_exits_with_a_job_that_finishes() {
 }
 
 #[test]
+#[needs(Fuse)]
 fn a_node_exits_with_an_explicit_owner() {
-    let Some(env) = TestEnv::mountable() else { return };
+    let env = TestEnv::mountable();
     env.write("job", r#""$1" mount config --die-with-parent --owner "$2""#);
     exits_with_the_shell(&env, "sh job \"$0\" $$\necho ready; cat");
 
@@ -91,10 +96,8 @@ fn a_node_exits_with_an_explicit_owner() {
 #[test]
 #[ignore = "host tier: needs make"]
 fn a_node_outlives_the_recipe_shell_of_make() {
-    let Some(env) = TestEnv::mountable() else { return };
-    if !has_file("/usr/bin/make", "a node that make starts") {
-        return;
-    }
+    let env = TestEnv::mountable();
+    require_file("/usr/bin/make");
 
     env.write("Makefile", "all:\n\t\"$(UO)\" mount config --die-with-parent || exit 1\n\t@echo ready; cat\n");
     exits_with_the_shell(&env, "exec make -s UO=\"$0\"");
@@ -103,12 +106,10 @@ fn a_node_outlives_the_recipe_shell_of_make() {
 /// If `mount --die-with-parent` is the sandbox's only command, the node would exit as soon as `mount`
 /// returns. So `mount` must fail instead of reporting a running node.
 fn mount_fails_without_a_lasting_parent(user: User) {
-    if !can_run(user) {
-        return;
-    }
+    require_sandbox(user);
 
     let (env, mut command) = user.command(&["--", "uo2cb", "mount", "o2cb", "--die-with-parent"]);
     fs::create_dir(env.path("o2cb")).unwrap();
     expect_error(&mut command, 1, "exits together with this command");
 }
-for_each_user!(mount_fails_without_a_lasting_parent);
+for_each_user!(mount_fails_without_a_lasting_parent, needs(Fuse, Namespaces));

@@ -6,15 +6,13 @@
 
 use std::process::Stdio;
 
-use super::fixture::can_run;
+use super::fixture::require_sandbox;
 use crate::common::labs::Labs;
 use crate::common::table::check_table;
 use crate::common::{KillOnDrop, User, collapse_whitespace, for_each_user, ok, until};
 
 fn dlmfs_answers_like_the_kernel(user: User) {
-    if !can_run(user) {
-        return;
-    }
+    require_sandbox(user);
 
     let probe = include_str!("dlm/probe.pl");
     let (_env, mut command) =
@@ -27,16 +25,14 @@ fn dlmfs_answers_like_the_kernel(user: User) {
     }
     assert_eq!(sandbox.lines().count(), kernel.lines().count());
 }
-for_each_user!(dlmfs_answers_like_the_kernel);
+for_each_user!(dlmfs_answers_like_the_kernel, needs(Fuse, Namespaces));
 
 /// Defines `busy REGION`, which prints whether rmdir of the region fails. A region that is not pinned is removed.
 const BUSY: &str =
     "busy() { rmdir /sys/kernel/config/cluster/c/heartbeat/$1 2>/dev/null && echo removed || echo busy; }";
 
 fn a_domain_pins_regions(user: User) {
-    if !can_run(user) {
-        return;
-    }
+    require_sandbox(user);
 
     for (mode, script, expected) in [
         ("local", "mkdir /dlm/R /dlm/pool; busy R; busy R2; rmdir /dlm/R; busy R", "busy removed removed"),
@@ -57,11 +53,12 @@ fn a_domain_pins_regions(user: User) {
         assert_eq!(collapse_whitespace(&ok(command.arg(format!("{BUSY}; {script}")))), expected, "{script}");
     }
 }
-for_each_user!(a_domain_pins_regions);
+for_each_user!(a_domain_pins_regions, needs(Fuse, Namespaces));
 
 #[test]
+#[needs(Fuse, Namespaces)]
 fn a_domain_on_a_lab_node_acknowledges_events_and_ends_with_its_sandbox() {
-    let Some(labs) = Labs::of(User::Current) else { return };
+    let labs = Labs::of(User::Current);
     labs.up_fast("");
     labs.ok("lab wait agreed R");
 
@@ -76,8 +73,9 @@ const LOCK: &str = r#"mkdir -p /dlm/R
     lock() { perl -MFcntl -le "print sysopen(L, '/dlm/R/lock', O_CREAT | O_NONBLOCK | $1) ? 'granted' : 'refused'" 2>/dev/null; }"#;
 
 #[test]
+#[needs(Fuse, Namespaces)]
 fn a_lock_excludes_the_other_nodes_of_a_lab() {
-    let Some(labs) = Labs::of(User::Current) else { return };
+    let labs = Labs::of(User::Current);
     labs.up_fast("--nodes 2");
     let while_held = |mode: &str, node: u8| {
         let held = labs.path(format!("held{mode}{node}"));
@@ -106,8 +104,9 @@ perl -e '$SIG{ALRM} = sub {}; alarm 1; open L, "+</dlm/R/lock" or print $!{EINTR
 "#;
 
 #[test]
+#[needs(Fuse, Namespaces)]
 fn a_blocking_open_waits_for_the_other_node() {
-    let Some(labs) = Labs::of(User::Current) else { return };
+    let labs = Labs::of(User::Current);
     labs.up_fast("--nodes 2");
     let script = "mkdir /dlm/R; exec 3<>/dlm/R/lock; touch held; until [ -e release ]; do sleep 0.05; done; touch releasing";
     let mut holder = KillOnDrop(labs.command("lab run 1 -- sh -ec").arg(script).spawn().unwrap());
@@ -119,10 +118,9 @@ fn a_blocking_open_waits_for_the_other_node() {
 }
 
 #[test]
+#[needs(Fuse, Namespaces)]
 fn outside_a_lab_no_lock_is_granted_while_another_node_is_in_its_region() {
-    if !can_run(User::Current) {
-        return;
-    }
+    require_sandbox(User::Current);
     let options = ["--mode=user", "--nodes=n1=127.0.0.1,n2=127.0.0.2", "--local=n1", "--region=R"];
     let (_env, mut command) = User::Current.command(&options);
     let script = format!(

@@ -2,17 +2,17 @@
 
 use uo2cb_sys::escape::shell_quote;
 
-use super::fixture::can_run;
+use super::fixture::require_sandbox;
 use crate::common::terminal::Terminal;
-use crate::common::{TestEnv, User, has_file, program};
+use crate::common::{TestEnv, User, program, require_file};
 
 const FALLBACK_MODES: [&str; 2] = ["never", "force"];
 
 #[test]
+#[needs(Fuse, Namespaces, "/usr/bin/script")]
 fn only_a_failure_on_a_terminal_shows_the_last_rejected_call() {
-    if !can_run(User::Current) || !has_file("/usr/bin/script", "run on a terminal") {
-        return;
-    }
+    require_sandbox(User::Current);
+    require_file("/usr/bin/script");
     let env = TestEnv::new();
     env.write(
         "job",

@@ -5,14 +5,12 @@ use std::os::unix::process::ExitStatusExt;
 use uo2cb::protocol::Dump;
 use uo2cb_test_support::create_executable;
 
-use super::fixture::can_run;
-use crate::common::labs::can_unshare;
+use super::fixture::require_sandbox;
+use crate::common::labs::require_namespaces;
 use crate::common::{User, expect_exit, for_each_user};
 
 fn exit_status_is_propagated(user: User) {
-    if !can_run(user) {
-        return;
-    }
+    require_sandbox(user);
 
     for (arguments, status, message) in [
         // Background processes of the command do not delay the exit.
@@ -46,14 +44,12 @@ fn exit_status_is_propagated(user: User) {
     let output = user.run(&["--", "sh", "-c", "kill -USR1 $$"]);
     assert_eq!(output.status.signal(), Some(libc::SIGUSR1), "{user:?}");
 }
-for_each_user!(exit_status_is_propagated);
+for_each_user!(exit_status_is_propagated, needs(Fuse, Namespaces));
 
 /// If a script's interpreter is missing, execve(2) fails with `ENOENT`. That error wrongly suggests that the
 /// script is missing.
 fn a_missing_interpreter_is_named(user: User) {
-    if !can_run(user) {
-        return;
-    }
+    require_sandbox(user);
 
     let (env, _) = user.command(&[]);
     for (content, why) in [
@@ -66,16 +62,15 @@ fn a_missing_interpreter_is_named(user: User) {
         user.expect_error(&["--", program.to_str().unwrap()], 127, why);
     }
 }
-for_each_user!(a_missing_interpreter_is_named);
+for_each_user!(a_missing_interpreter_is_named, needs(Fuse, Namespaces));
 
 /// The node is already up when `uo2cb run` finds that the command does not exist. The node must leave its
 /// region cleanly, so that its peers see no failure.
 #[test]
+#[needs(Fuse, Namespaces)]
 fn node_leaves_cleanly_if_its_command_does_not_exist() {
     let user = User::Current;
-    if !can_run(user) {
-        return;
-    }
+    require_sandbox(user);
 
     let (env, mut command) = user.command(&[
         "--nodes",
@@ -97,12 +92,11 @@ fn node_leaves_cleanly_if_its_command_does_not_exist() {
 
 /// `Sandbox::run` forks, which is unsafe while another thread may hold a lock.
 #[test]
+#[needs(Namespaces)]
 fn library_refuses_to_start_a_sandbox_beside_other_threads() {
     use uo2cb_sandbox::{BootIdentity, Log, Net, Sandbox, TreeSource};
 
-    if !can_unshare(User::Current) {
-        return;
-    }
+    require_namespaces(User::Current);
 
     let sandbox = Sandbox {
         trees: TreeSource::Joined,

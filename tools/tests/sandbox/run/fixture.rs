@@ -3,18 +3,20 @@
 use std::fs;
 use std::process::{Command, Output};
 
-use crate::common::labs::can_unshare;
+use crate::common::labs::require_namespaces;
 use crate::common::table::check_table;
-use crate::common::{TestEnv, User, expect_error, is_root};
+use crate::common::{TestEnv, User, expect_error, require_root};
 
-/// Whether `user` can mount and create namespaces. Reports a skip if not.
-pub(super) fn can_run(user: User) -> bool {
-    user.can_mount() && can_unshare(user)
+/// `user` must be able to mount and to create namespaces.
+pub(super) fn require_sandbox(user: User) {
+    user.require_fuse();
+    require_namespaces(user);
 }
 
-/// Like [`can_run`], but for tests whose setup needs root.
-pub(super) fn root_can_run() -> bool {
-    is_root("this test of `uo2cb run`") && can_run(User::Current)
+/// Like [`require_sandbox`], but for tests whose setup needs root.
+pub(super) fn require_root_sandbox() {
+    require_root();
+    require_sandbox(User::Current);
 }
 
 /// Creates the image file `disk`, which `user` can write.

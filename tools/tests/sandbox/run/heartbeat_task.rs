@@ -3,7 +3,7 @@
 
 use std::fs;
 
-use super::fixture::{can_run, create_disk};
+use super::fixture::{create_disk, require_sandbox};
 use crate::common::labs::Labs;
 use crate::common::{User, for_each_user, ok, until};
 
@@ -18,11 +18,10 @@ fn disk_threads(daemon: u32) -> Vec<u32> {
 }
 
 #[test]
+#[needs(Fuse, Namespaces)]
 fn the_task_is_named_after_the_region_and_exits_with_it() {
     let user = User::Current;
-    if !can_run(user) {
-        return;
-    }
+    require_sandbox(user);
 
     let script = format!(
         "cd {REGIONS}; pid=$(cat a-long-region-name/pid); cat /proc/$pid/comm
@@ -36,7 +35,7 @@ fn the_task_is_named_after_the_region_and_exits_with_it() {
 }
 
 fn commands_on_a_lab_node_see_the_task_and_set_the_heartbeats_priority(user: User) {
-    let Some(labs) = Labs::of(user) else { return };
+    let labs = Labs::of(user);
     labs.up_fast("--nodes 1 --disks 2");
     let run = |options: &str, script: &str| {
         let script = format!("cd {REGIONS}; {script}");
@@ -72,4 +71,4 @@ fn commands_on_a_lab_node_see_the_task_and_set_the_heartbeats_priority(user: Use
         "pid=$(cat R2/pid); rmdir R2; timeout 60 sh -c \"while [ -e /proc/$pid ]; do sleep 0.1; done\"",
     );
 }
-for_each_user!(commands_on_a_lab_node_see_the_task_and_set_the_heartbeats_priority);
+for_each_user!(commands_on_a_lab_node_see_the_task_and_set_the_heartbeats_priority, needs(Fuse, Namespaces));

@@ -1,9 +1,9 @@
 //! The emulated kernel modules look the same to every tool, and can be loaded and removed.
 
-use super::fixture::{can_run, check_table_with_functions};
+use super::fixture::{check_table_with_functions, require_sandbox};
 use crate::common::labs::Labs;
 use crate::common::table::check_table;
-use crate::common::{User, for_each_user, has_file};
+use crate::common::{User, for_each_user, require_file};
 
 const ROWS: &str = r#"
 modprobe -a ocfs2-stack-o2cb fs-ocfs2 && lsmod | grep -E '^(ocfs2|configfs)' | cut -d' ' -f1 => ocfs2 ocfs2_dlmfs ocfs2_stack_o2cb ocfs2_dlm ocfs2_disk_heartbeat ocfs2_nodemanager ocfs2_stackglue configfs
@@ -36,12 +36,12 @@ modprobe --first-time configfs 2>/dev/null; echo $? => 1
 "#;
 
 fn module_tools_agree_with_proc_and_sys(user: User) {
-    if can_run(user) {
-        let (_env, command) = user.command(&[]);
-        check_table(command, ROWS);
-    }
+    require_sandbox(user);
+
+    let (_env, command) = user.command(&[]);
+    check_table(command, ROWS);
 }
-for_each_user!(module_tools_agree_with_proc_and_sys);
+for_each_user!(module_tools_agree_with_proc_and_sys, needs(Fuse, Namespaces));
 
 /// Defines `loaded`, which prints each emulated module with its use count, and `paths`, which prints the
 /// modules' directories that exist.
@@ -58,9 +58,7 @@ paths() {
 /// Checks the rows of `table` in one sandbox. The rows can call the [`FUNCTIONS`].
 #[track_caller]
 fn check(user: User, options: &[&str], table: &str) {
-    if !can_run(user) {
-        return;
-    }
+    require_sandbox(user);
 
     let (_env, command) = user.command(options);
     check_table_with_functions(command, FUNCTIONS, table);
@@ -114,7 +112,7 @@ modprobe ocfs2_nodemanager; ls /config /sys/kernel/config => /config: cluster /s
 fn modules_can_be_loaded_and_removed_step_by_step(user: User) {
     check(user, &["--modules-unloaded"], LOADING);
 }
-for_each_user!(modules_can_be_loaded_and_removed_step_by_step);
+for_each_user!(modules_can_be_loaded_and_removed_step_by_step, needs(Fuse, Namespaces));
 
 const UNLOADING: &str = r#"
 umount /sys/kernel/config; ls /sys/kernel/config | wc -l => 0
@@ -138,7 +136,7 @@ grep -c ' /sys/kernel/config ' /proc/mounts => 1
 fn modules_can_be_removed_from_a_loaded_sandbox(user: User) {
     check(user, &["--mainline"], UNLOADING);
 }
-for_each_user!(modules_can_be_removed_from_a_loaded_sandbox);
+for_each_user!(modules_can_be_removed_from_a_loaded_sandbox, needs(Fuse, Namespaces));
 
 const HEARTBEAT_MODULES: &str = r#"
 rmmod ocfs2_disk_heartbeat; modprobe ocfs2_user_heartbeat; cat /sys/o2cb/heartbeat_mode => user
@@ -160,6 +158,7 @@ modprobe -r ocfs2_user_heartbeat; modprobe ocfs2_disk_heartbeat; cat /sys/o2cb/h
 "#;
 
 #[test]
+#[needs(Fuse, Namespaces)]
 fn the_first_heartbeat_module_selects_the_mode() {
     check(User::Current, &[], HEARTBEAT_MODULES);
     check(User::Current, &["--heartbeat-mode=user"], "loaded | grep heartbeat => ocfs2_user_heartbeat=0");
@@ -171,6 +170,7 @@ fn the_first_heartbeat_module_selects_the_mode() {
 }
 
 #[test]
+#[needs(Fuse, Namespaces)]
 fn a_reloaded_tree_resolves_symlink_targets() {
     let rows = "
         modprobe ocfs2; mount -t configfs none /sys/kernel/config; echo $? => 0
@@ -200,16 +200,16 @@ systemctl stop o2cb; loaded; echo none => none
 "#;
 
 fn init_script_loads_and_unloads_the_modules(user: User) {
-    if has_file("/etc/init.d/o2cb", "the init script without modules") {
-        check(user, &["--modules-unloaded", "--hostname=n1"], INIT_SCRIPT);
-    }
+    require_file("/etc/init.d/o2cb");
+
+    check(user, &["--modules-unloaded", "--hostname=n1"], INIT_SCRIPT);
 }
 for_each_user!(init_script_loads_and_unloads_the_modules, ignore = "host tier: needs ocfs2-tools");
 
 #[test]
 #[ignore = "host tier: needs ocfs2-tools"]
 fn a_lab_node_keeps_its_modules() {
-    let Some(labs) = Labs::requiring("/etc/init.d/o2cb", "modules on a lab node") else { return };
+    let labs = Labs::requiring("/etc/init.d/o2cb");
     labs.ok("lab up --nodes 1 --mode user");
 
     let output = labs.sh(1, "modprobe -r ocfs2; rmmod ocfs2_stack_o2cb 2>&1 || ls /sys/kernel/config");
@@ -224,4 +224,4 @@ uo2cb call-fault none 2>/dev/null; uo2cb status --json | grep -o '"cluster":null
 fn commands_find_the_node_while_configfs_is_unmounted(user: User) {
     check(user, &["--modules-unloaded"], UNMOUNTED);
 }
-for_each_user!(commands_find_the_node_while_configfs_is_unmounted);
+for_each_user!(commands_find_the_node_while_configfs_is_unmounted, needs(Fuse, Namespaces));

@@ -2,9 +2,9 @@
 
 use std::fs;
 
-use super::fixture::{can_run, root_can_run, wrap_in_shell};
+use super::fixture::{require_root_sandbox, require_sandbox, wrap_in_shell};
 use crate::common::table::check_table;
-use crate::common::{TestEnv, User, for_each_user, has_file, nobody_can_mount, ok, text};
+use crate::common::{TestEnv, User, for_each_user, ok, require_file, require_fuse_for_nobody, text};
 
 /// `SCRIPT => OUTPUT` rows that check the kernel paths in the sandbox.
 const KERNEL_PATHS: &str = r#"
@@ -55,28 +55,25 @@ ps -e -o comm= | grep -v -E '^(ps|grep|sort|sh)$' | sort => file-server uo2cb uo
 "#;
 
 fn procps_sees_the_sandbox(user: User) {
-    if can_run(user) && has_file("/bin/ps", "procps in the sandbox") {
-        let (_env, command) = user.command(&[]);
-        check_table(command, PROCPS);
-    }
+    require_sandbox(user);
+    require_file("/bin/ps");
+
+    let (_env, command) = user.command(&[]);
+    check_table(command, PROCPS);
 }
 for_each_user!(procps_sees_the_sandbox, ignore = "host tier: needs procps");
 
 fn kernel_paths_are_emulated(user: User) {
-    if !can_run(user) {
-        return;
-    }
+    require_sandbox(user);
 
     let (_env, command) = user.command(&["--hostname", "n1"]);
     check_table(command, KERNEL_PATHS);
     assert!(!fs::exists("/etc/ocfs2/x").unwrap(), "a file of the sandbox has reached the host");
 }
-for_each_user!(kernel_paths_are_emulated);
+for_each_user!(kernel_paths_are_emulated, needs(Fuse, Namespaces));
 
 fn options_select_the_variant_of_the_tree(user: User) {
-    if !can_run(user) {
-        return;
-    }
+    require_sandbox(user);
 
     for (option, expected) in [("--mainline", ""), ("--heartbeat-mode=user", "user")] {
         let output =
@@ -90,13 +87,11 @@ fn options_select_the_variant_of_the_tree(user: User) {
         assert_eq!(text(&output.stdout), last, "{user:?} {option}");
     }
 }
-for_each_user!(options_select_the_variant_of_the_tree);
+for_each_user!(options_select_the_variant_of_the_tree, needs(Fuse, Namespaces));
 
 /// The init script would take that tree for a second configfs, and fail to unload the modules.
 fn the_tree_of_another_node_stays_hidden_after_a_rename(user: User) {
-    if !can_run(user) {
-        return;
-    }
+    require_sandbox(user);
 
     let script = "mv old new; grep -c ' configfs ' /proc/mounts; mv new old";
     let (env, mut command) = user.command(&["--", "sh", "-c", script]);
@@ -105,14 +100,13 @@ fn the_tree_of_another_node_stays_hidden_after_a_rename(user: User) {
 
     assert_eq!(ok(&mut command), "1\n", "{user:?}");
 }
-for_each_user!(the_tree_of_another_node_stays_hidden_after_a_rename);
+for_each_user!(the_tree_of_another_node_stays_hidden_after_a_rename, needs(Fuse, Namespaces));
 
 #[test]
 #[ignore = "host tier: needs root"]
 fn a_tree_that_propagates_from_the_host_is_hidden() {
-    if !(nobody_can_mount("shared mounts") && can_run(User::Current)) {
-        return;
-    }
+    require_fuse_for_nobody();
+    require_sandbox(User::Current);
 
     let inside = "echo >started; read _ <mounted
         echo propagated: $(grep -c /late /proc/self/mounts)
@@ -128,9 +122,8 @@ fn a_tree_that_propagates_from_the_host_is_hidden() {
 /// Other configfs subsystems of the host, such as the iSCSI target, stay visible next to o2cb. They are
 /// writable only if named by `--share`.
 fn other_subsystems_stay_visible(user: User) {
-    if !root_can_run() || !can_run(user) {
-        return;
-    }
+    require_root_sandbox();
+    require_sandbox(user);
 
     // Any file system can simulate the host's configfs, because only its directories matter.
     let host = r#"unshare --mount sh -ec '

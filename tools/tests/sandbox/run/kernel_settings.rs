@@ -3,10 +3,10 @@
 use std::fs;
 use std::path::PathBuf;
 
-use super::fixture::{can_run, create_disk};
+use super::fixture::{create_disk, require_sandbox};
 use crate::common::labs::Labs;
 use crate::common::table::{assert_outputs, parse_table, run_scripts};
-use crate::common::{PYTHON, User, for_each_user, has_file, ok, text};
+use crate::common::{PYTHON, User, for_each_user, ok, require_file, text};
 
 /// The settings that the test changes. If a change leaks to the host, the test restores the host's value.
 const FILES: [&str; 4] = [
@@ -72,9 +72,7 @@ grep -c apart /proc/mounts => 0
 const DISK_STEP: &str = "cd /sys/block/*/queue; echo 77 >read_ahead_kb; cat read_ahead_kb => 77";
 
 fn kernel_settings_are_private_to_the_sandbox(user: User) {
-    if !can_run(user) {
-        return;
-    }
+    require_sandbox(user);
 
     let mut rows = parse_table(STEPS);
     if user == User::Current {
@@ -94,9 +92,7 @@ for_each_user!(kernel_settings_are_private_to_the_sandbox, ignore = "host tier: 
 
 /// The steps only inspect the interfaces, so a failure does not harm the host.
 fn interfaces_without_a_namespace_are_denied(user: User) {
-    if !can_run(user) {
-        return;
-    }
+    require_sandbox(user);
 
     let steps = [
         // The bounding set must lack `CAP_SYS_TIME` (bit 25) and `CAP_SYS_MODULE` (bit 16).
@@ -113,14 +109,13 @@ fn interfaces_without_a_namespace_are_denied(user: User) {
         assert_eq!(output.trim_end(), *expected, "{user:?} {step}");
     }
 }
-for_each_user!(interfaces_without_a_namespace_are_denied);
+for_each_user!(interfaces_without_a_namespace_are_denied, needs(Fuse, Namespaces));
 
 /// No namespace isolates the clock or swap, so the sandbox must reject these calls. They are harmless if they
 /// get through: the test sets the clock to the current time, and calls swapoff(2) on a missing file.
 fn system_calls_that_change_the_host_are_refused(user: User) {
-    if !can_run(user) || !has_file(PYTHON, "system calls that change the host") {
-        return;
-    }
+    require_sandbox(user);
+    require_file(PYTHON);
 
     let now = "import time; time.clock_settime(time.CLOCK_REALTIME, time.time())";
     let swap = "import ctypes, os; c = ctypes.CDLL(None, use_errno=True); c.swapoff(b'/none'); print(os.strerror(ctypes.get_errno()))";
@@ -139,7 +134,7 @@ for_each_user!(system_calls_that_change_the_host_are_refused, ignore = "host tie
 
 /// On a lab node, kernel settings apply to all commands and last until the node stops.
 fn lab_node_has_its_own_kernel_settings(user: User) {
-    let Some(labs) = Labs::with_namespaces(user) else { return };
+    let labs = Labs::with_namespaces(user);
     let host = HostSettings::read();
     labs.ok("lab up --nodes 2 --mode user");
     let run = |line: &str| text(&labs.run(line).stdout);
@@ -211,9 +206,9 @@ impl Identity {
 
 /// Programs identify a host by its machine ID, and a boot by its boot ID and boot time.
 fn node_has_its_own_machine_id_and_boot_id(user: User) {
-    let Some(labs) = Labs::with_namespaces(user) else { return };
+    let labs = Labs::with_namespaces(user);
     // Start an unrelated lab first, so that its trees are already mounted on the host.
-    let Some(others) = Labs::of(User::Current) else { return };
+    let others = Labs::of(User::Current);
     others.ok("lab up --nodes 1 --mode user");
     labs.ok("lab up --nodes 2 --mode user");
 
@@ -248,4 +243,4 @@ fn node_has_its_own_machine_id_and_boot_id(user: User) {
     );
     assert_eq!(restarted.machine_id, first.machine_id, "machine ID after a restart");
 }
-for_each_user!(node_has_its_own_machine_id_and_boot_id);
+for_each_user!(node_has_its_own_machine_id_and_boot_id, needs(Fuse, Namespaces));

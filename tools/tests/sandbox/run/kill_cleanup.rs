@@ -4,7 +4,7 @@ use std::fs;
 use std::thread;
 use std::time::Duration;
 
-use super::fixture::{can_run, create_disk};
+use super::fixture::{create_disk, require_sandbox};
 use crate::common::labs::{Labs, O2CB_TIMEOUTS};
 use crate::common::random_kill::{MarkedProcesses, Role, kill_count_and_rng};
 use crate::common::{TestEnv, User, for_each_user, until};
@@ -28,9 +28,7 @@ fn has_loop_device(env: &TestEnv) -> bool {
 }
 
 fn sandbox_cleans_up_after_any_kill(user: User) {
-    if !can_run(user) {
-        return;
-    }
+    require_sandbox(user);
 
     let (kills, mut rng) = kill_count_and_rng(KILLS);
     for round in 0..kills {
@@ -59,12 +57,12 @@ fn sandbox_cleans_up_after_any_kill(user: User) {
         assert!(!semaphores.lines().any(is_ours), "{what}: semaphores");
     }
 }
-for_each_user!(sandbox_cleans_up_after_any_kill);
+for_each_user!(sandbox_cleans_up_after_any_kill, needs(Fuse, Namespaces));
 
 fn lab_cleans_up_after_any_kill(user: User) {
     let (kills, mut rng) = kill_count_and_rng(KILLS);
     for round in 0..kills {
-        let Some(labs) = Labs::with_namespaces(user) else { return };
+        let labs = Labs::with_namespaces(user);
         let mut started = MarkedProcesses::new(&labs.env);
 
         // Every third lab has disks and network namespaces, which take longer to set up. The offset gives
@@ -86,4 +84,4 @@ fn lab_cleans_up_after_any_kill(user: User) {
         started.assert_cleaned_up();
     }
 }
-for_each_user!(lab_cleans_up_after_any_kill);
+for_each_user!(lab_cleans_up_after_any_kill, needs(Fuse, Namespaces));

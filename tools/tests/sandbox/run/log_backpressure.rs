@@ -4,15 +4,13 @@ use std::io;
 use std::thread;
 use std::time::Duration;
 
-use super::fixture::can_run;
+use super::fixture::require_sandbox;
 use crate::common::small_pipe::{CALLS, small_pipe};
 use crate::common::{User, assert_contains_all, text, until};
 
 /// Checks that the trace is complete if its reader starts only `delay` after the command has exited.
 fn trace_is_complete_after(delay: Duration) {
-    if !can_run(User::Current) {
-        return;
-    }
+    require_sandbox(User::Current);
 
     let script = format!(
         r#"mkdir "/sys/kernel/config/cluster/c$_" and rmdir "/sys/kernel/config/cluster/c$_" or die for 1 .. {CALLS};
@@ -35,6 +33,7 @@ fn trace_is_complete_after(delay: Duration) {
 }
 
 #[test]
+#[needs(Fuse, Namespaces)]
 fn run_delivers_the_whole_trace_to_a_slow_reader() {
     trace_is_complete_after(Duration::from_secs(3));
 }
@@ -48,10 +47,9 @@ fn run_does_not_kill_a_daemon_that_waits_for_the_reader() {
 }
 
 #[test]
+#[needs(Fuse, Namespaces)]
 fn run_warns_if_the_disk_of_the_log_is_full() {
-    if !can_run(User::Current) {
-        return;
-    }
+    require_sandbox(User::Current);
 
     let script = r#"use Socket; socket(LOG, AF_UNIX, SOCK_DGRAM, 0) or die;
                     send(LOG, "message", 0, pack_sockaddr_un("/dev/log")) or die for 1 .. 3; exit 7"#;

@@ -2,16 +2,14 @@
 
 use std::fs;
 
-use super::fixture::{can_run, root_can_run};
+use super::fixture::{require_root_sandbox, require_sandbox};
 use crate::common::{User, for_each_user, text};
 
 /// The sandbox has its own /run, which must not hide the log file.
 #[test]
 #[ignore = "host tier: needs root, to write to /run"]
 fn a_log_below_run_is_written_on_the_host() {
-    if !root_can_run() {
-        return;
-    }
+    require_root_sandbox();
 
     let log = format!("/run/uo2cb-{}.log", std::process::id());
     // /var/run is a link to /run.
@@ -27,9 +25,7 @@ fn a_log_below_run_is_written_on_the_host() {
 }
 
 fn trace_logs_each_operation_of_a_tool(user: User) {
-    if !can_run(user) {
-        return;
-    }
+    require_sandbox(user);
 
     let tool = "cd /sys/kernel/config/cluster; mkdir c; cat heartbeat_mode c/node/none; ls c; rmdir c/node";
     let output = user.run(&["--trace", "--", "sh", "-c", tool]);
@@ -49,7 +45,7 @@ fn trace_logs_each_operation_of_a_tool(user: User) {
         assert!(found, "{user:?}: {call} is missing or out of order:\n{stderr}");
     }
 }
-for_each_user!(trace_logs_each_operation_of_a_tool);
+for_each_user!(trace_logs_each_operation_of_a_tool, needs(Fuse, Namespaces));
 
 #[test]
 fn a_log_on_a_standard_stream_is_rejected_with_advice_for_run() {

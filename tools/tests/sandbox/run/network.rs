@@ -4,7 +4,7 @@ use std::fs;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::process::Stdio;
 
-use super::fixture::{can_run, root_can_run, wrap_in_shell};
+use super::fixture::{require_root_sandbox, require_sandbox, wrap_in_shell};
 use crate::common::processes::{KillOnDrop, has_terminated};
 use crate::common::table::check_table;
 use crate::common::{User, expect_exit, fails, for_each_user, text, until};
@@ -24,17 +24,15 @@ cd /sys/kernel/config/cluster/c/node; rmdir n1; mkdir n3; cd n3; echo 7777 >ipv4
 "#;
 
 fn a_node_can_use_any_address(user: User) {
-    if can_run(user) {
-        let (_env, command) = user.command(&["--nodes", "n1=192.0.2.21,n2=192.0.2.22", "--local", "n1"]);
-        check_table(command, ROWS);
-    }
+    require_sandbox(user);
+
+    let (_env, command) = user.command(&["--nodes", "n1=192.0.2.21,n2=192.0.2.22", "--local", "n1"]);
+    check_table(command, ROWS);
 }
-for_each_user!(a_node_can_use_any_address);
+for_each_user!(a_node_can_use_any_address, needs(Fuse, Namespaces));
 
 fn nodes_with_real_addresses_share_a_network(user: User) {
-    if !can_run(user) {
-        return;
-    }
+    require_sandbox(user);
 
     let node = |name| ["--nodes", "n1=192.0.2.21,n2=198.51.100.22", "--local", name];
     let (_env, mut first) = user.command(&node("n1"));
@@ -52,26 +50,25 @@ fn nodes_with_real_addresses_share_a_network(user: User) {
     first.wait().unwrap();
     assert!(output.status.success(), "{output:?}");
 }
-for_each_user!(nodes_with_real_addresses_share_a_network);
+for_each_user!(nodes_with_real_addresses_share_a_network, needs(Fuse, Namespaces));
 
 /// A network namespace from unshare(1) acts as the host's network.
 #[test]
 #[ignore = "host tier: needs root and iproute2"]
 fn no_address_is_added_to_the_hosts_network() {
-    if root_can_run() {
-        let arguments = ["--net", "host", "--nodes", "n1=192.0.2.21", "--local", "n1", "--", "true"];
-        let (_env, command) = User::Current.command(&arguments);
-        let host = r#"exec unshare --net sh -ec 'ip link set lo up; ip link add eth0 up type veth; exec "$@"' sh "$@""#;
-        fails(&mut wrap_in_shell(host, &command), 125, "192.0.2.21 is not an address of this host");
-    }
+    require_root_sandbox();
+
+    let arguments = ["--net", "host", "--nodes", "n1=192.0.2.21", "--local", "n1", "--", "true"];
+    let (_env, command) = User::Current.command(&arguments);
+    let host =
+        r#"exec unshare --net sh -ec 'ip link set lo up; ip link add eth0 up type veth; exec "$@"' sh "$@""#;
+    fails(&mut wrap_in_shell(host, &command), 125, "192.0.2.21 is not an address of this host");
 }
 
 /// Checks that `--net PID` waits for a process that has not created its sandbox yet. `script` prints that PID, reads
 /// a line, and then executes its arguments in that process.
 fn join_a_starting_sandbox(script: &str) {
-    if !can_run(User::Current) {
-        return;
-    }
+    require_sandbox(User::Current);
 
     let (_env, run) = User::Current.command(&["--", "sh", "-c", "readlink /proc/self/ns/net; read line"]);
     let first = wrap_in_shell(script, &run).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn();
@@ -95,12 +92,14 @@ fn join_a_starting_sandbox(script: &str) {
 }
 
 #[test]
+#[needs(Fuse, Namespaces)]
 fn net_waits_for_a_process_that_has_only_forked() {
     join_a_starting_sandbox(r#"(read pid rest </proc/self/stat; echo $pid; read line; exec "$@"); exit"#);
 }
 
 /// `sh run` stands for a `uo2cb run` whose test for namespaces takes long.
 #[test]
+#[needs(Fuse, Namespaces)]
 fn net_does_not_mistake_the_namespace_probe_for_init() {
     join_a_starting_sandbox(
         r#"echo 'unshare --user --map-root-user --mount sh -c "echo $$; read line"; exec "$@"' >run
@@ -109,9 +108,7 @@ fn net_does_not_mistake_the_namespace_probe_for_init() {
 }
 
 fn sandboxes_can_share_a_network(user: User) {
-    if !can_run(user) {
-        return;
-    }
+    require_sandbox(user);
 
     let (_env, mut command) = user.command(&["--", "sleep", "1000"]);
     let mut first = command.spawn().unwrap();
@@ -147,4 +144,4 @@ fn sandboxes_can_share_a_network(user: User) {
     first.kill().unwrap();
     first.wait().unwrap();
 }
-for_each_user!(sandboxes_can_share_a_network);
+for_each_user!(sandboxes_can_share_a_network, needs(Fuse, Namespaces));

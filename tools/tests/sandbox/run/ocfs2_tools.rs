@@ -1,8 +1,8 @@
 //! Runs Debian's unmodified ocfs2-tools in the sandbox.
 
-use super::fixture::{can_run, create_disk, root_can_run};
+use super::fixture::{create_disk, require_root_sandbox, require_sandbox};
 use crate::common::table::run_scripts;
-use crate::common::{User, for_each_user, has_file, ok, text};
+use crate::common::{User, for_each_user, ok, require_file, text};
 
 /// Whether a command must succeed, and a text that its output must contain.
 #[derive(Clone, Copy)]
@@ -114,9 +114,9 @@ const LOCKING: &[Row] = &[
 
 /// Runs [`CONFIGURE`] and then `rows` in one sandbox.
 fn check(user: User, rows: &[Row]) {
-    if !root_can_run() || !can_run(user) || !installed() {
-        return;
-    }
+    require_root_sandbox();
+    require_sandbox(user);
+    require_tools();
 
     let rows = [CONFIGURE, rows].concat();
     let (env, mut command) = user.command(&["--hostname", "n1", "--device", "disk=sdx"]);
@@ -143,9 +143,8 @@ fn check(user: User, rows: &[Row]) {
 /// The smallest disk that mkfs.ocfs2 accepts.
 const DISK_BYTES: u64 = 40 << 20;
 
-fn installed() -> bool {
-    let what = "run with real programs";
-    ["/sbin/o2cb", "/etc/init.d/o2cb", "/usr/bin/killall"].iter().all(|file| has_file(file, what))
+fn require_tools() {
+    ["/sbin/o2cb", "/etc/init.d/o2cb", "/usr/bin/killall"].into_iter().for_each(require_file);
 }
 
 fn tools_work_with_local_heartbeat(user: User) {
@@ -166,9 +165,8 @@ for_each_user!(tools_lock_a_volume_through_dlmfs, ignore = "host tier: needs roo
 /// fsck.ocfs2 locks the volume through /dlm. This must also work if `uo2cb run` configures the cluster
 /// itself, in which case no init script runs to mount /dlm.
 fn fsck_works_without_the_init_script(user: User) {
-    if !can_run(user) || !installed() {
-        return;
-    }
+    require_sandbox(user);
+    require_tools();
 
     let (env, mut command) =
         user.command(&["--device", "disk=sdx", "--nodes", "n1=127.0.0.1", "--local", "n1"]);
@@ -186,9 +184,8 @@ for_each_user!(fsck_works_without_the_init_script, ignore = "host tier: needs ro
 #[ignore = "host tier: needs root and ocfs2-tools"]
 fn failing_disk_causes_a_warning_and_then_a_fence() {
     let user = User::Nobody;
-    if !can_run(user) || !installed() {
-        return;
-    }
+    require_sandbox(user);
+    require_tools();
 
     let script = "$MKFS /dev/sdx
         o2cb add-cluster c && o2cb add-node c n1 --ip 127.0.0.1 --port 7777 --number 1 && o2cb register-cluster c

@@ -3,9 +3,9 @@
 use std::fs::File;
 use std::os::unix::fs::FileExt;
 
-use super::fixture::{can_run, create_disk, root_can_run};
+use super::fixture::{create_disk, require_root_sandbox, require_sandbox};
 use crate::common::table::check_table;
-use crate::common::{TestEnv, User, has_file, ok, stderr_of};
+use crate::common::{TestEnv, User, ok, require_file, stderr_of};
 
 /// Writes an MBR with one partition of 1 MiB.
 fn write_partition_table(env: &TestEnv) {
@@ -44,20 +44,19 @@ wipefs -qaf /dev/sdb; blockdev --rereadpt /dev/sdb; echo /dev/sdb* => /dev/sdb
 #[test]
 #[ignore = "host tier: needs root, loop devices and parted"]
 fn partitions_appear_and_disappear() {
-    if root_can_run() && has_file("/sbin/parted", "partitions in the sandbox") {
-        let (env, command) = User::Current.command(&["--device", "disk=sdb"]);
-        create_disk(&env, User::Current, 8 << 20);
-        write_partition_table(&env);
-        check_table(command, ROWS);
-    }
+    require_root_sandbox();
+    require_file("/sbin/parted");
+
+    let (env, command) = User::Current.command(&["--device", "disk=sdb"]);
+    create_disk(&env, User::Current, 8 << 20);
+    write_partition_table(&env);
+    check_table(command, ROWS);
 }
 
 #[test]
 #[ignore = "host tier: needs root, to switch to another user"]
 fn without_root_a_partition_table_causes_a_warning() {
-    if !can_run(User::Nobody) {
-        return;
-    }
+    require_sandbox(User::Nobody);
 
     // The script runs twice. The first sandbox writes the partition table, and the second sandbox finds it at
     // startup.
@@ -77,9 +76,7 @@ fn without_root_a_partition_table_causes_a_warning() {
 #[test]
 #[ignore = "host tier: needs root and loop devices"]
 fn writes_reach_the_image_although_the_host_has_the_devices_open() {
-    if !root_can_run() {
-        return;
-    }
+    require_root_sandbox();
     let env = TestEnv::new();
     create_disk(&env, User::Current, 8 << 20);
     write_partition_table(&env);

@@ -2,14 +2,12 @@
 
 use std::process::Stdio;
 
-use super::fixture::{can_run, root_can_run, wrap_in_shell};
+use super::fixture::{require_root_sandbox, require_sandbox, wrap_in_shell};
 use crate::common::processes::{KillOnDrop, wait_for_exit};
 use crate::common::{User, expect_exit, for_each_user, kill, ok, stdout_lines, text, wait_for_termination};
 
 fn signals_reach_the_command(user: User) {
-    if !can_run(user) {
-        return;
-    }
+    require_sandbox(user);
 
     let script = "trap 'exit 9' TERM; echo ready; while :; do sleep 0.05; done";
     let (_env, mut command) = user.command(&["--", "sh", "-c", script]);
@@ -20,13 +18,11 @@ fn signals_reach_the_command(user: User) {
     kill(run.id() as i32, libc::SIGTERM);
     assert_eq!(run.wait().unwrap().code(), Some(9), "{user:?}");
 }
-for_each_user!(signals_reach_the_command);
+for_each_user!(signals_reach_the_command, needs(Fuse, Namespaces));
 
 /// A service manager may start `uo2cb run` with signals ignored or blocked. The node must still stop cleanly.
 fn inherited_signal_settings_do_not_prevent_a_clean_stop(user: User) {
-    if !can_run(user) {
-        return;
-    }
+    require_sandbox(user);
 
     let (env, command) = user.command(&["--log", "log", "--", "sh", "-c", "exit 7"]);
     let mut wrapped = wrap_in_shell("exec env --ignore-signal=CHLD --block-signal=TERM \"$@\"", &command);
@@ -36,12 +32,10 @@ fn inherited_signal_settings_do_not_prevent_a_clean_stop(user: User) {
     assert!(log.contains("stopping: received a signal"), "{user:?}: no signal was logged: {log}");
     assert!(log.ends_with("stopped\n"), "does not end with `stopped`: {user:?}: {log}");
 }
-for_each_user!(inherited_signal_settings_do_not_prevent_a_clean_stop);
+for_each_user!(inherited_signal_settings_do_not_prevent_a_clean_stop, needs(Fuse, Namespaces));
 
 fn stopped_daemon_blocks_only_its_tree(user: User) {
-    if !can_run(user) {
-        return;
-    }
+    require_sandbox(user);
 
     // The daemon is the only process that has `mount` as an argument. The brackets keep grep from finding itself.
     let script = "daemon=$(grep -slzx 'moun[t]' /proc/[0-9]*/cmdline | cut -d/ -f3); kill -STOP $daemon || exit; \
@@ -53,28 +47,33 @@ fn stopped_daemon_blocks_only_its_tree(user: User) {
     assert_eq!(output.status.code(), Some(4), "{user:?} {}", text(&output.stderr));
     assert_eq!(text(&output.stdout).lines().nth(1), Some("62656570"), "{user:?}");
 }
-for_each_user!(stopped_daemon_blocks_only_its_tree);
+for_each_user!(stopped_daemon_blocks_only_its_tree, needs(Fuse, Namespaces));
 
 /// A CI job often leads its own session. The kernel sends SIGHUP if a process group with a stopped member becomes
 /// orphaned.
-#[test]
-fn a_stopped_process_of_the_caller_is_not_disturbed() {
+fn assert_stopped_process_is_not_disturbed(policy: &str) {
     let script = r#"exec setsid -w sh -c 'sleep 1000 & kill -STOP $!
         until grep -q "^State:.T" /proc/$!/status; do sleep 0.01; done
         "$@"; grep -c "^State:.T" /proc/$!/status; kill -KILL $!' sh "$@""#;
 
-    for policy in ["never", "force"] {
-        if policy == "force" || can_run(User::Current) {
-            let (_env, mut run) = User::Current.command(&["--", "sleep", "0.1"]);
-            assert_eq!(ok(&mut wrap_in_shell(script, run.env("UO2CB_FALLBACK", policy))), "1\n", "{policy}");
-        }
-    }
+    let (_env, mut run) = User::Current.command(&["--", "sleep", "0.1"]);
+    assert_eq!(ok(&mut wrap_in_shell(script, run.env("UO2CB_FALLBACK", policy))), "1\n");
+}
+
+#[test]
+#[needs(Fuse, Namespaces)]
+fn a_stopped_process_of_the_caller_is_not_disturbed() {
+    require_sandbox(User::Current);
+    assert_stopped_process_is_not_disturbed("never");
+}
+
+#[test]
+fn the_fallback_does_not_disturb_a_stopped_process_of_the_caller() {
+    assert_stopped_process_is_not_disturbed("force");
 }
 
 fn sandbox_exits_with_its_parent(user: User) {
-    if !can_run(user) {
-        return;
-    }
+    require_sandbox(user);
 
     let (_env, command) = user.command(&["--", "sh", "-c", "sleep 1000 & echo $$; wait"]);
     // The job's shell gets SIGKILL, so it cannot forward a signal.
@@ -90,16 +89,14 @@ fn sandbox_exits_with_its_parent(user: User) {
     // EOF shows that every process of the sandbox has exited.
     assert_eq!(lines.next(), None, "{user:?}");
 }
-for_each_user!(sandbox_exits_with_its_parent);
+for_each_user!(sandbox_exits_with_its_parent, needs(Fuse, Namespaces));
 
 /// A nested sandbox makes init parse long mount tables, and then free them. If glibc shrinks the heap, it reads
 /// /proc/sys with the arena locked. With two arenas, a serving thread in init would often need that one.
 #[test]
 #[ignore = "host tier: needs root, whose mount calls init examines"]
 fn init_does_not_deadlock_when_it_frees_memory() {
-    if !root_can_run() {
-        return;
-    }
+    require_root_sandbox();
 
     for _ in 0..10 {
         let (_env, mut command) = User::Current.command(&["--", "uo2cb", "run", "--", "true"]);
@@ -111,9 +108,7 @@ fn init_does_not_deadlock_when_it_frees_memory() {
 
 /// The server would deadlock if it waited for itself. It must also not match a pattern for the user's command.
 fn the_file_server_cannot_reach_its_own_file_systems(user: User) {
-    if !can_run(user) {
-        return;
-    }
+    require_sandbox(user);
 
     let script = "server=$(grep -slzx 'file-serve[r]' /proc/[0-9]*/cmdline | cut -d/ -f3)
         echo FUSE mounts of the server: $(grep -c ' - fuse[.]' /proc/$server/mountinfo)
@@ -125,13 +120,11 @@ fn the_file_server_cannot_reach_its_own_file_systems(user: User) {
     assert_eq!(out, "FUSE mounts of the server: 0\nFUSE descriptors of init: 0\n", "{user:?}: {err}");
     assert!(err.contains("its file server was killed"), "{user:?}: {err}");
 }
-for_each_user!(the_file_server_cannot_reach_its_own_file_systems);
+for_each_user!(the_file_server_cannot_reach_its_own_file_systems, needs(Fuse, Namespaces));
 
 /// Scripts name their files in the shared /tmp after `$$`.
 fn parallel_commands_have_different_pids(user: User) {
-    if !can_run(user) {
-        return;
-    }
+    require_sandbox(user);
 
     let runs = [(); 3].map(|()| {
         let (env, mut command) = user.command(&["--", "sh", "-c", "echo $$"]);
@@ -141,4 +134,4 @@ fn parallel_commands_have_different_pids(user: User) {
 
     assert_eq!(std::collections::BTreeSet::from(pids).len(), 3);
 }
-for_each_user!(parallel_commands_have_different_pids);
+for_each_user!(parallel_commands_have_different_pids, needs(Fuse, Namespaces));

@@ -1,9 +1,9 @@
 //! systemctl, service and invoke-rc.d in the sandbox.
 
-use super::fixture::{can_run, check_table_with_functions};
+use super::fixture::{check_table_with_functions, require_sandbox};
 use crate::common::labs::Labs;
 use crate::common::table::check_table;
-use crate::common::{TestEnv, User, for_each_user, has_file, is_root, ok};
+use crate::common::{TestEnv, User, for_each_user, ok, require_file, require_root};
 
 /// Hides the host's units, and installs mock init scripts. Like the real script, the mock `o2cb` always exits with 0.
 const MOCK_SCRIPTS: &str = include_str!("services/mock_scripts.sh");
@@ -80,13 +80,13 @@ systemctl reboot 2>/dev/null; echo $? => 1
 "#;
 
 fn service_commands_report_the_actual_state(user: User) {
-    if can_run(user) {
-        let (_env, mut command) = user.command(&["--hostname", "n1"]);
-        command.env("MOCK_SCRIPTS", MOCK_SCRIPTS).env("OCFS2_UNIT", OCFS2_UNIT);
-        check_table(command, ROWS);
-    }
+    require_sandbox(user);
+
+    let (_env, mut command) = user.command(&["--hostname", "n1"]);
+    command.env("MOCK_SCRIPTS", MOCK_SCRIPTS).env("OCFS2_UNIT", OCFS2_UNIT);
+    check_table(command, ROWS);
 }
-for_each_user!(service_commands_report_the_actual_state);
+for_each_user!(service_commands_report_the_actual_state, needs(Fuse, Namespaces));
 
 /// Defines `unit NAME SETTINGS`, which writes a oneshot service, and `ran`, which prints and clears the names
 /// that the service's commands have passed to `/etc/note`.
@@ -130,20 +130,20 @@ printf '[service]\nExecStart=/bin/true\n' >/etc/systemd/system/o2cb.service; sys
 "#;
 
 fn oneshot_units_behave_as_under_systemd_or_fail(user: User) {
-    if can_run(user) {
-        let (_env, mut command) = user.command(&["--hostname", "n1"]);
-        command.env("MOCK_SCRIPTS", MOCK_SCRIPTS);
-        check_table_with_functions(command, UNIT_FUNCTIONS, LIFE_CYCLE);
-    }
+    require_sandbox(user);
+
+    let (_env, mut command) = user.command(&["--hostname", "n1"]);
+    command.env("MOCK_SCRIPTS", MOCK_SCRIPTS);
+    check_table_with_functions(command, UNIT_FUNCTIONS, LIFE_CYCLE);
 }
-for_each_user!(oneshot_units_behave_as_under_systemd_or_fail);
+for_each_user!(oneshot_units_behave_as_under_systemd_or_fail, needs(Fuse, Namespaces));
 
 /// The state of services and modules must persist from one command to the next, although each command on a
 /// lab node has its own /etc and /run.
 #[test]
 #[ignore = "host tier: needs ocfs2-tools"]
 fn service_and_module_state_persists_on_a_lab_node() {
-    let Some(labs) = Labs::requiring("/etc/init.d/o2cb", "services on a lab node") else { return };
+    let labs = Labs::requiring("/etc/init.d/o2cb");
     labs.ok("lab up --nodes 2 --mode user");
 
     labs.sh(2, "systemctl enable ocfs2");
@@ -176,13 +176,13 @@ echo O2CB_ENABLED=true >/etc/default/o2cb; systemctl start o2cb; ls /sys/kernel/
 "#;
 
 fn a_start_while_disabled_makes_later_starts_do_nothing(user: User) {
-    if can_run(user) {
-        let (_env, mut command) = user.command(&["--hostname", "n1"]);
-        command.env("MOCK_SCRIPTS", MOCK_SCRIPTS);
-        check_table(command, START_WHILE_DISABLED);
-    }
+    require_sandbox(user);
+
+    let (_env, mut command) = user.command(&["--hostname", "n1"]);
+    command.env("MOCK_SCRIPTS", MOCK_SCRIPTS);
+    check_table(command, START_WHILE_DISABLED);
 }
-for_each_user!(a_start_while_disabled_makes_later_starts_do_nothing);
+for_each_user!(a_start_while_disabled_makes_later_starts_do_nothing, needs(Fuse, Namespaces));
 
 const NEW_CLUSTER: &str = r#"
 o2cb add-cluster c; o2cb add-node c n1 --ip 127.0.0.1; systemctl is-active o2cb => active
@@ -191,10 +191,11 @@ systemctl restart o2cb; o2cb cluster-status c => Cluster 'c' is online
 "#;
 
 fn debian_has_started_the_unconfigured_service_at_boot(user: User) {
-    if can_run(user) && has_file("/etc/rc2.d/S01o2cb", "the enabled o2cb init script") {
-        let (_env, command) = user.command(&["--hostname", "n1"]);
-        check_table(command, NEW_CLUSTER);
-    }
+    require_sandbox(user);
+    require_file("/etc/rc2.d/S01o2cb");
+
+    let (_env, command) = user.command(&["--hostname", "n1"]);
+    check_table(command, NEW_CLUSTER);
 }
 for_each_user!(debian_has_started_the_unconfigured_service_at_boot, ignore = "host tier: needs ocfs2-tools");
 
@@ -207,13 +208,13 @@ cat /run/calls => start
 "#;
 
 fn a_restart_does_not_stop_an_inactive_service(user: User) {
-    if can_run(user) {
-        let (_env, mut command) = user.command(&["--hostname", "n1"]);
-        command.env("MOCK_SCRIPTS", MOCK_SCRIPTS);
-        check_table(command, RESTART_WHILE_INACTIVE);
-    }
+    require_sandbox(user);
+
+    let (_env, mut command) = user.command(&["--hostname", "n1"]);
+    command.env("MOCK_SCRIPTS", MOCK_SCRIPTS);
+    check_table(command, RESTART_WHILE_INACTIVE);
 }
-for_each_user!(a_restart_does_not_stop_an_inactive_service);
+for_each_user!(a_restart_does_not_stop_an_inactive_service, needs(Fuse, Namespaces));
 
 const BOOT_UNIT: &str = r#"
 unit a 'ExecStart=true\n[Unit]\nWants=systemd-modules-load.service'; echo $? => 0
@@ -221,12 +222,12 @@ systemctl start a; echo $? => 0
 "#;
 
 fn a_unit_can_depend_on_a_boot_unit(user: User) {
-    if can_run(user) {
-        let (_env, command) = user.command(&[]);
-        check_table_with_functions(command, UNIT_FUNCTIONS, BOOT_UNIT);
-    }
+    require_sandbox(user);
+
+    let (_env, command) = user.command(&[]);
+    check_table_with_functions(command, UNIT_FUNCTIONS, BOOT_UNIT);
 }
-for_each_user!(a_unit_can_depend_on_a_boot_unit);
+for_each_user!(a_unit_can_depend_on_a_boot_unit, needs(Fuse, Namespaces));
 
 const BOOT_CLUSTER: &str = r#"
 /etc/init.d/o2cb status | grep 'O2CB cluster' => Checking O2CB cluster "web": Online
@@ -238,21 +239,21 @@ systemctl start o2cb >/dev/null; /etc/init.d/o2cb online-status => online
 "#;
 
 fn the_cluster_of_the_command_line_is_the_boot_cluster(user: User) {
-    if can_run(user) && has_file("/etc/init.d/o2cb", "the o2cb init script") {
-        let cluster = ["--nodes=a=127.0.0.1", "--local=a", "--cluster=web", "--set=idle_timeout_ms=7000"];
-        let (_env, command) = user.command(&cluster);
-        check_table(command, BOOT_CLUSTER);
-    }
+    require_sandbox(user);
+    require_file("/etc/init.d/o2cb");
+
+    let cluster = ["--nodes=a=127.0.0.1", "--local=a", "--cluster=web", "--set=idle_timeout_ms=7000"];
+    let (_env, command) = user.command(&cluster);
+    check_table(command, BOOT_CLUSTER);
 }
 for_each_user!(the_cluster_of_the_command_line_is_the_boot_cluster, ignore = "host tier: needs ocfs2-tools");
 
 #[test]
 #[ignore = "host tier: needs root and ocfs2-tools"]
 fn a_restart_resumes_global_heartbeat() {
-    let what = "global heartbeat with the init script";
-    if !can_run(User::Current) || !is_root(what) || !has_file("/etc/init.d/o2cb", what) {
-        return;
-    }
+    require_sandbox(User::Current);
+    require_root();
+    require_file("/etc/init.d/o2cb");
 
     let env = TestEnv::new();
     let uuid = "7649D3371F674712BC73FC0C75374F79";

@@ -1,8 +1,8 @@
 //! The replacement for sudo and su in an ordinary user's sandbox.
 
-use super::fixture::can_run;
+use super::fixture::require_sandbox;
+use crate::common::User;
 use crate::common::table::check_table;
-use crate::common::{User, for_each_user};
 
 const ROWS: &str = r#"
 sudo printf '[%s]' 'a b' '' -u => [a b][][-u]
@@ -29,13 +29,12 @@ su -c 2>&1 | grep -c 'supports only' => 1
 su -g root 2>&1 | grep -c 'supports only' => 1
 "#;
 
-fn sudo_runs_a_command_or_refuses(user: User) {
-    // Root's sandbox keeps the host's sudo.
-    if user.is_root() || !can_run(user) {
-        return;
-    }
+/// Root's sandbox keeps the host's sudo.
+#[test]
+#[ignore = "host tier: needs root, to switch to another user"]
+fn sudo_runs_a_command_or_refuses() {
+    require_sandbox(User::Nobody);
 
-    let (_env, command) = user.command(&[]);
+    let (_env, command) = User::Nobody.command(&[]);
     check_table(command, ROWS);
 }
-for_each_user!(sudo_runs_a_command_or_refuses);

@@ -3,10 +3,10 @@
 
 use std::process::Command;
 
-use super::fixture::{can_run, root_can_run, wrap_in_shell};
+use super::fixture::{require_root_sandbox, require_sandbox, wrap_in_shell};
 use crate::common::labs::Labs;
 use crate::common::table::run_scripts;
-use crate::common::{User, for_each_user, has_file, ok};
+use crate::common::{User, for_each_user, ok, require_file};
 
 /// A script that simulates a host with the configuration files and service links of Debian, Red Hat, SUSE,
 /// Alpine and Gentoo. Some files are stored outside /etc, behind a symlink or an optional bind mount.
@@ -45,9 +45,8 @@ const CHANGES: [&str; 16] = [
 ];
 
 fn host_configuration_is_not_modified(user: User) {
-    if !root_can_run() || !can_run(user) {
-        return;
-    }
+    require_root_sandbox();
+    require_sandbox(user);
 
     // Containers bind-mount files into /etc.
     for mounts in
@@ -68,12 +67,9 @@ fn host_configuration_is_not_modified(user: User) {
 for_each_user!(host_configuration_is_not_modified, ignore = "host tier: needs root and systemd");
 
 fn package_scripts_do_not_modify_the_host(user: User) {
-    if !root_can_run() || !can_run(user) {
-        return;
-    }
-    if !has_file("/var/lib/dpkg/info/ocfs2-tools.config", "run with package scripts") {
-        return;
-    }
+    require_root_sandbox();
+    require_sandbox(user);
+    require_file("/var/lib/dpkg/info/ocfs2-tools.config");
 
     let scripts = [
         "PATH=$PATH:/usr/sbin; update-rc.d o2cb disable; ls /etc/rc3.d | grep K01o2cb",
@@ -98,10 +94,8 @@ for_each_user!(
 #[test]
 #[ignore = "host tier: needs root and systemd"]
 fn node_settings_persist_across_commands() {
-    let Some(labs) = Labs::of(User::Current) else { return };
-    if !root_can_run() {
-        return;
-    }
+    let labs = Labs::of(User::Current);
+    require_root_sandbox();
 
     labs.up_fast("--nodes 1");
     let run = |line: &str| ok(&mut on_mock_host("", ".", labs.command("lab run 1 -- sh -c").arg(line)));
@@ -114,9 +108,8 @@ fn node_settings_persist_across_commands() {
 /// The sandbox uses the host's disk and log files directly, even below /etc, where other files are private
 /// copies. A node that used a copy of its disk would not see its peers' heartbeats.
 fn disks_and_logs_are_shared_with_the_host(user: User) {
-    if !root_can_run() || !can_run(user) {
-        return;
-    }
+    require_root_sandbox();
+    require_sandbox(user);
 
     let script = r#"unshare --mount sh -ec '
         cp -a /etc etc; mkdir -p etc/ocfs2; cp shared etc/ocfs2; chmod -R a+rwX etc/ocfs2; mount --bind etc /etc

@@ -1,14 +1,13 @@
 //! `uo2cb run` on a terminal.
 
-use super::fixture::can_run;
+use super::fixture::require_sandbox;
 use crate::common::labs::Labs;
 use crate::common::terminal::Terminal;
-use crate::common::{User, for_each_user, has_file, processes, until};
+use crate::common::{User, for_each_user, processes, require_file, until};
 
 fn job_control_keys_reach_the_command(user: User) {
-    if !can_run(user) || !has_file("/usr/bin/script", "run on a terminal") {
-        return;
-    }
+    require_sandbox(user);
+    require_file("/usr/bin/script");
 
     let (env, run) = user.command(&["--"]);
     let run = uo2cb_sys::escape::shell_quote([run.get_program()].into_iter().chain(run.get_args()));
@@ -71,16 +70,15 @@ fn job_control_keys_reach_the_command(user: User) {
     ]);
     terminal.wait_for_exit();
 }
-for_each_user!(job_control_keys_reach_the_command);
+for_each_user!(job_control_keys_reach_the_command, needs(Fuse, Namespaces, "/usr/bin/script"));
 
 /// Opens a pseudo-terminal, and then writes to the caller's terminal through its name.
 const USE_TERMINALS: &str =
     r#"script -qec "test -c \$(tty) && echo ow\"\"n" /dev/null </dev/null; echo call""er >$(tty)"#;
 
 fn terminals_can_be_opened_and_have_names(user: User) {
-    if !can_run(user) || !has_file("/usr/bin/script", "run on a terminal") {
-        return;
-    }
+    require_sandbox(user);
+    require_file("/usr/bin/script");
     let (env, run) =
         user.command(&["--", "sh", "-ec", &format!("{USE_TERMINALS}; test $(tty) = $0; echo same")]);
     let run = uo2cb_sys::escape::shell_quote([run.get_program()].into_iter().chain(run.get_args()));
@@ -92,13 +90,11 @@ fn terminals_can_be_opened_and_have_names(user: User) {
     }
     terminal.wait_for_exit();
 }
-for_each_user!(terminals_can_be_opened_and_have_names);
+for_each_user!(terminals_can_be_opened_and_have_names, needs(Fuse, Namespaces, "/usr/bin/script"));
 
 fn a_command_that_joins_a_sandbox_has_terminals_too(user: User) {
-    let Some(labs) = Labs::with_namespaces(user) else { return };
-    if !has_file("/usr/bin/script", "lab run on a terminal") {
-        return;
-    }
+    let labs = Labs::with_namespaces(user);
+    require_file("/usr/bin/script");
     labs.ok("lab up --nodes 1 --mode user");
     let mut run = labs.command("lab run 1 --shared-namespaces -- sh -ec");
     run.arg(USE_TERMINALS);
@@ -111,4 +107,4 @@ fn a_command_that_joins_a_sandbox_has_terminals_too(user: User) {
     }
     terminal.wait_for_exit();
 }
-for_each_user!(a_command_that_joins_a_sandbox_has_terminals_too);
+for_each_user!(a_command_that_joins_a_sandbox_has_terminals_too, needs(Fuse, Namespaces, "/usr/bin/script"));

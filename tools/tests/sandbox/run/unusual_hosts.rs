@@ -4,16 +4,15 @@ use std::fs;
 
 use uo2cb_test_support::create_executable;
 
-use super::fixture::{can_run, root_can_run, wrap_in_shell};
+use super::fixture::{require_root_sandbox, require_sandbox, wrap_in_shell};
 use crate::common::table::check_table;
 use crate::common::{TestEnv, User, for_each_user, ok, text, until};
 
 /// The uo2cb binary may be upgraded or rebuilt while a lab is running.
 #[test]
+#[needs(Fuse, Namespaces)]
 fn deleted_binary_is_available_in_the_sandbox() {
-    if !can_run(User::Current) {
-        return;
-    }
+    require_sandbox(User::Current);
 
     let env = TestEnv::new();
     let old = env.path("old");
@@ -37,9 +36,7 @@ fn deleted_binary_is_available_in_the_sandbox() {
 #[test]
 #[ignore = "host tier: needs root, to mount in a mount namespace"]
 fn works_without_standard_directories() {
-    if !root_can_run() {
-        return;
-    }
+    require_root_sandbox();
 
     let host = r#"unshare --mount sh -ec '
         mkdir -p root/proc root/dev root/run root/tmp root/usr root/etc; cp "$1" root/tmp/uo2cb; shift
@@ -59,9 +56,7 @@ fn works_without_standard_directories() {
 #[test]
 #[ignore = "host tier: needs root"]
 fn root_without_capabilities_gets_useful_advice() {
-    if !root_can_run() {
-        return;
-    }
+    require_root_sandbox();
 
     let (env, _) = User::Current.command(&[]);
     for args in ["demo --partition", "run -- true", "lab up --nodes 1"] {
@@ -78,9 +73,7 @@ fn root_without_capabilities_gets_useful_advice() {
 }
 
 fn strict_umask_does_not_affect_sandbox_modes(user: User) {
-    if !can_run(user) {
-        return;
-    }
+    require_sandbox(user);
 
     let paths = "/sys /sys/kernel /sys/fs /etc /usr/sbin /proc/filesystems /run /dev";
     let (_env, run) = user.command(&["--", "sh", "-c", &format!("stat -c '%a %n' {paths}; umask")]);
@@ -91,26 +84,22 @@ fn strict_umask_does_not_affect_sandbox_modes(user: User) {
     assert!(default_modes.ends_with("0022\n"), "{user:?}: wrong umask: {default_modes}");
     assert_eq!(modes_with("077").replace("0077\n", "0022\n"), default_modes, "{user:?}");
 }
-for_each_user!(strict_umask_does_not_affect_sandbox_modes);
+for_each_user!(strict_umask_does_not_affect_sandbox_modes, needs(Fuse, Namespaces));
 
 fn deleted_working_directory_is_kept(user: User) {
-    if !can_run(user) {
-        return;
-    }
+    require_sandbox(user);
 
     let (_env, command) = user.command(&["--", "sh", "-c", "ls -A | wc -l"]);
     let count = ok(&mut wrap_in_shell("mkdir gone && cd gone && rmdir ../gone && exec \"$@\"", &command));
     assert_eq!(count, "0\n", "{user:?}");
 }
-for_each_user!(deleted_working_directory_is_kept);
+for_each_user!(deleted_working_directory_is_kept, needs(Fuse, Namespaces));
 
 /// Simulates a container with an arbitrary UID and a read-only root file system.
 #[test]
 #[ignore = "host tier: needs root, to mount in a mount namespace"]
 fn user_without_a_passwd_entry_needs_no_writable_directory() {
-    if !can_run(User::Nobody) {
-        return;
-    }
+    require_sandbox(User::Nobody);
 
     let host = r#"unshare --mount sh -ec '
         chmod 755 .; mkdir empty; mount -t tmpfs -o ro none empty; mount -o remount,bind,ro /
@@ -127,9 +116,7 @@ fn user_without_a_passwd_entry_needs_no_writable_directory() {
 #[test]
 #[ignore = "host tier: needs root, to mount in a mount namespace"]
 fn warns_if_yama_prevents_statfs_emulation() {
-    if !root_can_run() {
-        return;
-    }
+    require_root_sandbox();
 
     let host = r#"unshare --mount sh -ec '
         mount -t tmpfs none /proc/sys/kernel; mkdir /proc/sys/kernel/yama; echo 3 >/proc/sys/kernel/yama/ptrace_scope
@@ -150,9 +137,7 @@ fn warns_if_yama_prevents_statfs_emulation() {
 #[test]
 #[ignore = "host tier: needs root, to mount in a mount namespace"]
 fn works_in_a_chroot() {
-    if !root_can_run() {
-        return;
-    }
+    require_root_sandbox();
 
     let chroot = r#"unshare --mount sh -ec '
         mount --make-rshared /
@@ -171,9 +156,8 @@ fn works_in_a_chroot() {
 /// In a container, some files below /etc and /usr/sbin are bind mounts. They must stay visible in the
 /// sandbox, even if the sandbox cannot mount an overlay on those directories.
 fn mounts_below_etc_stay_visible(user: User) {
-    if !root_can_run() || !can_run(user) {
-        return;
-    }
+    require_root_sandbox();
+    require_sandbox(user);
 
     let container = r#"unshare --mount sh -ec '
         cp -a /etc etc; rm -rf etc/ocfs2; mount --bind etc /etc

@@ -12,7 +12,7 @@ use crate::common::text;
 #[test]
 #[ignore = "host tier: needs python3"]
 fn bad_pointers_are_refused() {
-    let Some(fixture) = Fixture::new() else { return };
+    let fixture = Fixture::new();
     let output = fixture.sh("./ask pointers config; ./ask pointers /sys");
     let lines: Vec<&str> = output.lines().collect();
     let (ours, kernels) = lines.split_at(lines.len() / 2);
@@ -24,7 +24,7 @@ fn bad_pointers_are_refused() {
 #[test]
 #[ignore = "host tier: needs python3"]
 fn only_the_statfs_struct_is_written() {
-    let Some(fixture) = Fixture::new() else { return };
+    let fixture = Fixture::new();
     let output = fixture.sh("./ask whole config");
     let fields: Vec<u64> =
         output.split(' ').map(|field| u64::from_str_radix(field.trim(), 16).unwrap()).collect();
@@ -44,7 +44,7 @@ fn only_the_statfs_struct_is_written() {
 #[test]
 #[ignore = "host tier: needs python3"]
 fn eight_threads_call_concurrently() {
-    let Some(fixture) = Fixture::new() else { return };
+    let fixture = Fixture::new();
     let output = fixture.sh("./ask threads config 500 62656570; ./ask threads /proc 500 9fa0");
     assert_eq!(output, "right\nright\n");
 }
@@ -52,7 +52,7 @@ fn eight_threads_call_concurrently() {
 #[test]
 #[ignore = "host tier: needs python3"]
 fn path_limits_match_the_kernel() {
-    let Some(fixture) = Fixture::new() else { return };
+    let fixture = Fixture::new();
     symlink("config", fixture.env.path("link1")).unwrap();
     for link in 2..=41 {
         symlink(format!("link{}", link - 1), fixture.env.path(format!("link{link}"))).unwrap();
@@ -77,7 +77,7 @@ fn path_limits_match_the_kernel() {
 #[test]
 #[ignore = "host tier: needs python3"]
 fn interrupted_calls_are_restarted() {
-    let Some(fixture) = Fixture::new() else { return };
+    let fixture = Fixture::new();
     let output = fixture.sh("./ask signals config 3000");
     let (caught, failed) = output.trim().split_once(' ').unwrap();
     assert!(caught.parse::<u32>().unwrap() > 10, "{output}");
@@ -88,7 +88,7 @@ fn interrupted_calls_are_restarted() {
 #[test]
 #[ignore = "host tier: needs python3"]
 fn supervisor_exits_when_its_caller_is_killed() {
-    let Some(fixture) = Fixture::new() else { return };
+    let fixture = Fixture::new();
     for round in 0..50 {
         let line = "exec ./ask threads config 1000000 62656570";
         let (mut child, supervisor) = fixture.start(&mut fixture.env.shell(line));
@@ -104,8 +104,8 @@ fn supervisor_exits_when_its_caller_is_killed() {
 #[test]
 #[ignore = "host tier: needs python3"]
 fn hung_file_system_blocks_only_its_callers() {
-    let Some(fixture) = Fixture::new() else { return };
-    let Some(other) = Fixture::new() else { return };
+    let fixture = Fixture::new();
+    let other = Fixture::new();
     let stopped = Stopped::new(&other);
     let path = other.env.mount.join("cluster/new/x");
     let path = path.to_str().unwrap();
@@ -124,7 +124,7 @@ fn hung_file_system_blocks_only_its_callers() {
 #[test]
 #[ignore = "manual: a measurement"]
 fn costs() {
-    let Some(fixture) = Fixture::new() else { return };
+    let fixture = Fixture::new();
     println!("us each:          statfs fstatfs");
     for (what, path) in
         [("our tree", "config"), ("elsewhere", "/proc"), ("a deep path", "config/cluster/c/node/n1")]

@@ -13,7 +13,7 @@ use uo2cb_sandbox::syscall_filter::statfs::{Magic, TypedTree};
 use uo2cb_sandbox::syscall_filter::{handler_pool, seccomp};
 use uo2cb_test_support::create_executable;
 
-use crate::common::{PYTHON, TestEnv, has_file, text};
+use crate::common::{PYTHON, TestEnv, require_file, text};
 
 /// The output of `stat -f -c %t` for configfs.
 const CONFIGFS: &str = "62656570\n";
@@ -33,17 +33,14 @@ struct Fixture {
 }
 
 impl Fixture {
-    /// For tests that run [`PROBE`]. Reports a skip if Python or FUSE is missing.
-    fn new() -> Option<Self> {
-        if !has_file(PYTHON, "statfs emulation") {
-            return None;
-        }
+    /// For tests that run [`PROBE`].
+    fn new() -> Self {
+        require_file(PYTHON);
         Self::without_python()
     }
 
-    /// Reports a skip if FUSE is missing.
-    fn without_python() -> Option<Self> {
-        let env = TestEnv::mountable()?;
+    fn without_python() -> Self {
+        let env = TestEnv::mountable();
         create_executable::copy(Path::new(PROBE), &env.path("ask"));
         env.create_dirs(&["sysfs", "debugfs"]);
         env.ok("mount config --heartbeat-mode user --sysfs sysfs --debugfs debugfs");
@@ -52,7 +49,7 @@ impl Fixture {
         let dir = env.mount.parent().unwrap();
         let views = [("config", Magic::Configfs), ("sysfs", Magic::Sysfs), ("debugfs", Magic::Debugfs)];
         let trees = views.map(|(name, magic)| TypedTree::at(&dir.join(name), magic).unwrap()).into();
-        Some(Self { env, trees })
+        Self { env, trees }
     }
 
     /// Runs a shell command in the test directory, with statfs(2) emulated. Returns its stdout and stderr.

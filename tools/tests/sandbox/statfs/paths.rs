@@ -6,8 +6,9 @@ use std::os::unix::fs::symlink;
 use super::{CONFIGFS, Fixture};
 
 #[test]
+#[needs(Fuse)]
 fn every_path_into_the_tree_is_emulated() {
-    let Some(fixture) = Fixture::without_python() else { return };
+    let fixture = Fixture::without_python();
     let dir = fs::canonicalize(fixture.env.dir.path()).unwrap();
     let dir = dir.to_str().unwrap();
     symlink("config", fixture.env.path("relative")).unwrap();
@@ -46,8 +47,9 @@ fn every_path_into_the_tree_is_emulated() {
 }
 
 #[test]
+#[needs(Fuse)]
 fn other_paths_are_not_affected() {
-    let Some(fixture) = Fixture::without_python() else { return };
+    let fixture = Fixture::without_python();
     symlink("loop", fixture.env.path("loop")).unwrap();
 
     for line in [
@@ -76,7 +78,7 @@ fn other_paths_are_not_affected() {
 #[test]
 #[ignore = "host tier: needs python3"]
 fn direct_calls_find_only_the_tree() {
-    let Some(fixture) = Fixture::new() else { return };
+    let fixture = Fixture::new();
     for line in [
         "./ask path config",
         "./ask path /proc/self/cwd/config",

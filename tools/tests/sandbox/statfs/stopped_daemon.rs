@@ -32,8 +32,9 @@ fn check_while_stopped(fixture: &Fixture, rows: &[(&str, &str)]) {
 }
 
 #[test]
+#[needs(Fuse)]
 fn stopped_daemon_does_not_block_statfs() {
-    let Some(fixture) = Fixture::without_python() else { return };
+    let fixture = Fixture::without_python();
     let rows = [
         ("stat -f -c %t config", "62656570\n"),
         ("stat -f / config/new/../.. >/dev/null && echo done", "done\n"),
@@ -45,7 +46,7 @@ fn stopped_daemon_does_not_block_statfs() {
 #[test]
 #[ignore = "host tier: needs python3 and GNU df"]
 fn stopped_daemon_does_not_block_direct_calls() {
-    let Some(fixture) = Fixture::new() else { return };
+    let fixture = Fixture::new();
     let rows = [
         ("./ask path config config/cluster config/cluster/c/node/n1/num", "62656570\n62656570\n62656570\n"),
         ("./ask path config/new/x config/cluster/../../config", "62656570\n62656570\n"),

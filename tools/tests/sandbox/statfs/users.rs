@@ -9,17 +9,15 @@ use std::path::Path;
 use uo2cb_test_support::create_executable;
 
 use super::{CONFIGFS, Fixture, PROCFS};
-use crate::common::{AS_NOBODY, is_root};
+use crate::common::{AS_NOBODY, require_root};
 
 /// When root runs the statfs(2) emulation, setuid programs must keep their privileges. The kernel's
 /// permission checks must still apply to other users.
 #[test]
 #[ignore = "host tier: needs root and python3"]
 fn root_supervisor_keeps_setuid_and_permission_checks() {
-    if !is_root("statfs emulation for other users") {
-        return;
-    }
-    let Some(fixture) = Fixture::new() else { return };
+    require_root();
+    let fixture = Fixture::new();
 
     let dir = fixture.env.dir.path();
     fs::set_permissions(dir, Permissions::from_mode(0o711)).unwrap();
@@ -46,10 +44,8 @@ fn root_supervisor_keeps_setuid_and_permission_checks() {
 #[test]
 #[ignore = "host tier: needs root and python3"]
 fn paths_resolve_in_the_callers_root_and_namespace() {
-    if !is_root("statfs emulation in other root directories") {
-        return;
-    }
-    let Some(fixture) = Fixture::new() else { return };
+    require_root();
+    let fixture = Fixture::new();
 
     let jail = fixture.env.path("jail");
     for dir in ["config", "etc", "usr"] {

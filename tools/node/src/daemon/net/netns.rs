@@ -109,9 +109,7 @@ mod tests {
     #[test]
     #[ignore = "host tier: needs root"]
     fn capabilities_in_a_child_user_namespace_do_not_count() {
-        if !rustix::process::geteuid().is_root() {
-            return uo2cb_test_support::skip("listening on privileged ports: it needs root");
-        }
+        assert!(rustix::process::geteuid().is_root(), "this test needs root");
         assert!(may_listen(std::process::id(), 80));
         let mut other = std::process::Command::new("unshare");
         let mut other = other.args(["-Ur", "sleep", "600"]).spawn().unwrap();

@@ -377,7 +377,7 @@ mod tests {
     use std::net::Shutdown;
     use std::os::fd::AsRawFd as _;
 
-    use uo2cb_test_support::can_unshare_descriptors;
+    use uo2cb_test_support::Need;
     use uo2cb_test_support::create_executable::script;
     use uo2cb_test_support::poll::until;
 
@@ -402,10 +402,9 @@ mod tests {
     }
 
     #[test]
+    #[uo2cb_test_needs::needs(Unshare)]
     fn input_is_consumed_only_if_the_command_reads() {
-        if !can_unshare_descriptors("the guest agent") {
-            return;
-        }
+        Need::Unshare.require();
         let agent = agent();
         for (program, rest) in [("true", "text"), ("cat", "")] {
             let (mut writer, reader) = UnixStream::pair().unwrap();
@@ -421,10 +420,9 @@ mod tests {
     }
 
     #[test]
+    #[uo2cb_test_needs::needs(Unshare)]
     fn a_blocked_command_start_does_not_delay_other_commands() {
-        if !can_unshare_descriptors("the guest agent") {
-            return;
-        }
+        Need::Unshare.require();
         let dir = tempfile::tempdir().unwrap();
         let agent = agent();
         let program = dir.path().join("program");

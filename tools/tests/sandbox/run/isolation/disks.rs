@@ -2,7 +2,7 @@
 
 use super::check_on_host;
 use crate::common::TestEnv;
-use crate::sandbox::run::fixture::root_can_run;
+use crate::sandbox::run::fixture::require_root_sandbox;
 
 /// Prepares a host with two loop devices: `$used` is mounted, and `$spare` is attached but unused.
 const SETUP: &str = include_str!("disks_host.sh");
@@ -38,7 +38,7 @@ uo lab kill 1; detached => detached
 #[test]
 #[ignore = "host tier: needs root, loop devices and e2fsprogs"]
 fn only_named_disks_are_visible() {
-    if root_can_run() {
-        check_on_host(SETUP, &TestEnv::new().command(""), STEPS);
-    }
+    require_root_sandbox();
+
+    check_on_host(SETUP, &TestEnv::new().command(""), STEPS);
 }

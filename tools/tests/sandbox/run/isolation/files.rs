@@ -7,7 +7,7 @@ use std::process::Command;
 use super::on_host;
 use crate::common::table::check_table;
 use crate::common::{User, for_each_user};
-use crate::sandbox::run::fixture::{can_run, root_can_run};
+use crate::sandbox::run::fixture::{require_root_sandbox, require_sandbox};
 
 /// A script that simulates a container with writable bind mounts in its system directories. The sources of
 /// these mounts are below `./host`. After running the tested command, the script writes the names of the
@@ -34,9 +34,7 @@ touch new $PWD/absolute ~/new /var/backups/named/new /run/user/7/new $DATA/new &
 "#;
 
 fn only_the_users_data_is_shared(user: User) {
-    if !can_run(user) {
-        return;
-    }
+    require_sandbox(user);
 
     let (env, mut command) = user.command(&["--nodes=a=127.0.0.1,b=127.0.0.5", "--local=a"]);
     command.args(["--share=/var/backups/named", "--share=/run/user/7/named", "--log=/var/backups/log"]);
@@ -65,7 +63,7 @@ fn only_the_users_data_is_shared(user: User) {
     ];
     assert_eq!(changed.lines().collect::<Vec<_>>(), shared);
 }
-for_each_user!(only_the_users_data_is_shared);
+for_each_user!(only_the_users_data_is_shared, needs(Fuse, Namespaces));
 
 #[test]
 fn share_rejects_paths_that_the_sandbox_needs() {
@@ -84,9 +82,7 @@ fn share_rejects_paths_that_the_sandbox_needs() {
 #[test]
 #[ignore = "host tier: needs root, to mount in a mount namespace"]
 fn system_directories_are_copy_on_write_in_an_overlay_container() {
-    if !root_can_run() {
-        return;
-    }
+    require_root_sandbox();
 
     let host = include_str!("overlay_host.sh");
     let steps = "
@@ -105,9 +101,7 @@ fn system_directories_are_copy_on_write_in_an_overlay_container() {
 #[test]
 #[ignore = "host tier: needs root, to mount in a mount namespace"]
 fn submounts_are_read_only_without_mount_setattr() {
-    if !can_run(User::Nobody) {
-        return;
-    }
+    require_sandbox(User::Nobody);
 
     let host = r#"
         mount -n -t tmpfs -o mode=755 none /usr/games; mkdir /usr/games/hidden; mount -n -t tmpfs none /usr/games/hidden
@@ -142,10 +136,9 @@ fn deny_mount_setattr(command: &mut Command) {
 }
 
 #[test]
+#[needs(Fuse, Namespaces)]
 fn disks_and_programs_below_run_stay_usable() {
-    if !can_run(User::Current) {
-        return;
-    }
+    require_sandbox(User::Current);
 
     let setup = "
         mkdir -p store/bin disk; printf '#!/bin/sh\necho found\n' >store/bin/packaged; chmod +x store/bin/packaged

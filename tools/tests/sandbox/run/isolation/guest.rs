@@ -16,8 +16,8 @@ export W=/uo2cb-test; mkdir $W; mount -t tmpfs none $W; cp call $W; ln -s $PWD/u
 
 /// Returns a command that boots a guest and runs `script` there. In the script, `./uo2cb run "$@"` runs the
 /// rows of the table. The test fails if any other command of the script fails.
-fn guest(script: &str) -> Option<(TestEnv, Command)> {
-    let kernel = kernel()?;
+fn guest(script: &str) -> (TestEnv, Command) {
+    let kernel = kernel();
     let env = TestEnv::owned_by_nobody();
 
     let calls = [
@@ -35,7 +35,7 @@ fn guest(script: &str) -> Option<(TestEnv, Command)> {
 
     let mut command = env.command("run --vm --append norandmaps --kernel-image");
     command.arg(kernel).args(["--", "sh", "-exc", &format!("{PROLOGUE}{script}"), "sh"]);
-    Some((env, command))
+    (env, command)
 }
 
 /// `./set DIR` tries to change the kernel through the proc mount at DIR.
@@ -68,7 +68,7 @@ umount -l /proc; mount -t proc proc /proc; ./set /proc => refused
 #[test]
 #[ignore = "vm tier: needs QEMU"]
 fn no_mount_of_proc_changes_the_kernel() {
-    let Some((_env, command)) = guest(PROC_HOST) else { return };
+    let (_env, command) = guest(PROC_HOST);
     check_table(command, PROC_STEPS);
 }
 
@@ -82,7 +82,7 @@ fn chroot_recipes_are_safe_without_user_namespaces() {
         mount -t proc proc m && ./set m && umount m && echo unmounted => refused unmounted
         umount /proc/sys; umount /proc/sys 2>/dev/null; ./set /proc => refused";
 
-    let Some((_env, command)) = guest(&host) else { return };
+    let (_env, command) = guest(&host);
     check_table(command, steps);
 }
 
@@ -125,7 +125,7 @@ mount --bind data m; umount data; ./call mount 0 m 0 33 0 => Operation not permi
 #[test]
 #[ignore = "vm tier: needs QEMU and e2fsprogs"]
 fn host_file_systems_stay_writable() {
-    let Some((_env, command)) = guest(FILE_SYSTEM_HOST) else { return };
+    let (_env, command) = guest(FILE_SYSTEM_HOST);
     check_table(command, FILE_SYSTEM_STEPS);
 }
 
@@ -142,6 +142,6 @@ for name in parted first second named.img; do test -e $name && : >>$name || echo
 #[test]
 #[ignore = "vm tier: needs QEMU, e2fsprogs and dmsetup"]
 fn no_layer_of_an_unnamed_disk_is_writable() {
-    let Some((_env, command)) = guest(DISK_HOST) else { return };
+    let (_env, command) = guest(DISK_HOST);
     check_table(command, DISK_STEPS);
 }

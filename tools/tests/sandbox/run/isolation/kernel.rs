@@ -3,7 +3,7 @@
 use super::on_host;
 use crate::common::table::check_table;
 use crate::common::{User, for_each_user};
-use crate::sandbox::run::fixture::can_run;
+use crate::sandbox::run::fixture::require_sandbox;
 
 /// A script that simulates a host with a tmpfs at `data`, and runs the tested command. It then checks that
 /// `data` is still writable and that the command created no message queue on the host.
@@ -44,9 +44,7 @@ test $(stat -c %d /dev/null) = $(stat -c %d /dev) || findmnt -n -o OPTIONS /dev/
 "#;
 
 fn global_kernel_state_cannot_be_changed(user: User) {
-    if !can_run(user) {
-        return;
-    }
+    require_sandbox(user);
 
     let calls = [
         libc::SYS_swapon,
@@ -67,4 +65,4 @@ fn global_kernel_state_cannot_be_changed(user: User) {
 
     check_table(on_host(HOST, &command), STEPS);
 }
-for_each_user!(global_kernel_state_cannot_be_changed);
+for_each_user!(global_kernel_state_cannot_be_changed, needs(Fuse, Namespaces));

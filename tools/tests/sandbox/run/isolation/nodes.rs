@@ -2,7 +2,7 @@
 
 use super::check_on_host;
 use crate::common::{TestEnv, User, for_each_user};
-use crate::sandbox::run::fixture::can_run;
+use crate::sandbox::run::fixture::require_sandbox;
 
 /// A script that starts a lab on the host's loopback network. It also creates the helper `./ip [MTU]`, which
 /// prints the MTU of `lo`. If `MTU` is given, the helper first sets it with SIOCSIFMTU.
@@ -32,12 +32,12 @@ on 1 getent hosts late => 127.0.0.8 late
 "#;
 
 fn a_node_changes_only_its_own_state(user: User) {
-    let Some(env) = TestEnv::for_user(user) else { return };
-    if can_run(user) {
-        check_on_host(SETUP, &env.command(""), STEPS);
-    }
+    let env = TestEnv::for_user(user);
+    require_sandbox(user);
+
+    check_on_host(SETUP, &env.command(""), STEPS);
 }
-for_each_user!(a_node_changes_only_its_own_state);
+for_each_user!(a_node_changes_only_its_own_state, needs(Fuse, Namespaces));
 
 #[test]
 #[ignore = "host tier: too slow for the default tier"]
@@ -48,7 +48,7 @@ fn sharing_options_work_and_running_commands_see_changes() {
         on 1 'touch ready; until getent hosts late; do sleep 0.1; done' & until [ -e ready ]; do sleep 0.1; done; on 1 'echo 127.0.0.8 late >>/etc/hosts'; wait => 127.0.0.8 late
         on '1 --share /dev/shm' touch /dev/shm/x; ls /dev/shm => x
         uo run --hostname store1.example.org -- sh -c 'getent hosts store1 $(hostname) | wc -l' => 2"#;
-    if can_run(User::Current) {
-        check_on_host(SETUP, &TestEnv::new().command(""), steps);
-    }
+    require_sandbox(User::Current);
+
+    check_on_host(SETUP, &TestEnv::new().command(""), steps);
 }
