@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::builder::{PossibleValue, TypedValueParser};
-use clap::{Args, ValueHint};
+use clap::{Arg, Args, ValueHint};
 use uo2cb_check::Cancel;
 use uo2cb_check::fail_each::{self, Commands, Config, IgnoredRule, Rule, RunDir};
 use uo2cb_sys::error::CommandError;
@@ -15,8 +15,28 @@ use super::common_args;
 use super::run::Run;
 use super::vm::VmOptions;
 
-/// The options of `uo2cb run` that have no heading there, and would look like options of the check.
+/// The options of `uo2cb run` that have no heading there. The options of the check have none either.
 const SANDBOX_OPTIONS: [&str; 5] = ["hostname", "net", "device", "modules_unloaded", "share"];
+
+const EXAMPLES: &str = "\
+Examples:
+  uo2cb fail-each -- ./my-tool create-cluster
+  # Fail only writes, with EIO, after a command that prepares the tree
+  uo2cb fail-each --calls 'write:*' --errno EIO \\
+    --setup-command './my-tool init' -- ./my-tool add-node";
+
+/// The section of `--help` that names the options of `uo2cb run`, without repeating their descriptions.
+fn list_run_options() -> String {
+    let mut run = Run::augment_args(clap::Command::new("run")).disable_help_flag(true);
+    // An option can be displayed only after its command is built.
+    run.build();
+
+    let applies = |arg: &&Arg| {
+        !arg.is_positional() && !arg.is_hide_set() && arg.get_help_heading() != Some(VmOptions::HEADING)
+    };
+    let lines: Vec<_> = run.get_arguments().filter(applies).map(|arg| format!("      {arg}")).collect();
+    format!("Options of the sandbox and its node, which `uo2cb run --help` describes:\n{}", lines.join("\n"))
+}
 
 /// Test a tool's error paths by failing each of its calls on the tree in turn
 ///
@@ -27,17 +47,12 @@ const SANDBOX_OPTIONS: [&str; 5] = ["hostname", "net", "device", "modules_unload
 ///
 /// The exit status is 0 for PASS, 1 for FAIL, 2 for a usage error, and 3 for INCONCLUSIVE.
 #[derive(Args)]
-#[command(after_help = "\
-Examples:
-  uo2cb fail-each -- ./my-tool create-cluster
-  # Fail only writes, with EIO, after a command that prepares the tree
-  uo2cb fail-each --calls 'write:*' --errno EIO \\
-    --setup-command './my-tool init' -- ./my-tool add-node")]
+#[command(after_help = EXAMPLES, after_long_help = format!("{}\n\n{EXAMPLES}", list_run_options()))]
 // The VM options of `uo2cb run` are still parsed, so that the error can say that they do not apply.
 #[command(mut_args(|arg| match arg.get_help_heading() {
     Some(VmOptions::HEADING) => arg.hide(true),
-    _ if SANDBOX_OPTIONS.contains(&arg.get_id().as_str()) => arg.help_heading("Sandbox"),
-    _ => arg,
+    None if !SANDBOX_OPTIONS.contains(&arg.get_id().as_str()) => arg,
+    _ => arg.hide_long_help(true),
 }))]
 pub(crate) struct FailEach {
     /// The error with which the calls fail
@@ -98,7 +113,7 @@ impl TypedValueParser for IgnoredRulesParser {
     fn parse_ref(
         &self,
         command: &clap::Command,
-        arg: Option<&clap::Arg>,
+        arg: Option<&Arg>,
         value: &OsStr,
     ) -> Result<Self::Value, clap::Error> {
         IgnoredRule::parse_list.parse_ref(command, arg, value)

@@ -40,7 +40,8 @@ fn shorten(command: Command, path: &[&str], options: &[&str]) -> Command {
         return command.mut_subcommand(name, |subcommand| shorten(subcommand, rest, options));
     }
 
-    let full_text = command.get_after_help().map(ToString::to_string).unwrap_or_default();
+    let full_text = command.get_after_long_help().or(command.get_after_help());
+    let full_text = full_text.map(ToString::to_string).unwrap_or_default();
     let short_text = first_examples(&full_text) + "\n--help shows all options and more examples.";
     command.after_help(short_text).after_long_help(full_text).mut_args(|arg| {
         let is_rare = arg.get_long().is_some_and(|name| !options.contains(&name));
@@ -92,5 +93,16 @@ mod tests {
             assert!(!short.contains("      --kernel-"), "{short}");
             assert!(long.contains("      --kernel-"), "{long}");
         }
+    }
+
+    #[test]
+    fn fail_each_only_names_the_options_of_run() {
+        let description = "Expose a file as the disk";
+        assert!(help(&["run"], "--help").contains(description));
+
+        let long = help(&["fail-each"], "--help");
+
+        assert!(long.contains("\n      --device <PATH[=NAME]>\n      --"), "{long}");
+        assert!(!long.contains(description), "{long}");
     }
 }

@@ -68,7 +68,8 @@ fn add_command_pages(pages: &mut Vec<ManPage>, command: &Command, ancestors: &[S
     }
 
     page.heading("OPTIONS");
-    for argument in command.get_arguments().filter(|argument| !argument.is_hide_set()) {
+    let is_in_long_help = |argument: &&Arg| !argument.is_hide_set() && !argument.is_hide_long_help_set();
+    for argument in command.get_arguments().filter(is_in_long_help) {
         page.argument(argument);
     }
     if let Some(text) = command.get_after_long_help().or(command.get_after_help()) {
