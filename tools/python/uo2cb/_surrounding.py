@@ -58,7 +58,7 @@ def _surrounding_fallback_notice() -> str | None:
 
 
 def _changes_to_reset() -> set[str] | None:
-    """Return a line for each thing that a reset of the surrounding node would restore. None if there is no such node."""
+    """Return a line for each thing that a reset of the surrounding node would restore, or None without that node."""
     runtime_dir = _surrounding_runtime_dir()
     if runtime_dir is None or not any(runtime_dir.glob("*.sock")):
         return None
