@@ -1,30 +1,31 @@
-# GitLab CI job that checks a cluster stack. Save it as .gitlab-ci.yml in a project that has uo2cb as a submodule.
-stack:
+# GitLab CI job that tests your tool and your cluster stack. Save it as .gitlab-ci.yml, and remove the commands that you
+# do not need. See `uo2cb help ci`.
+uo2cb:
   image: rust:1-bookworm
   variables:
-    GIT_SUBMODULE_STRATEGY: recursive
+    # Replace URL and COMMIT, which must be a full hash for pip to cache the build. Or give the URL of a wheel.
+    PACKAGE_URL: git+URL@COMMIT#subdirectory=tools
+    PIP_CACHE_DIR: $CI_PROJECT_DIR/.cache/pip
     # The container need not be privileged. Without /dev/fuse or namespaces, uo2cb then traces its commands.
     UO2CB_FALLBACK: allow
   cache:
     key: uo2cb
-    paths: [.uo2cb-wheels]
+    paths: [.cache/pip]
     when: always
   before_script:
     - apt-get update
     - apt-get install --yes fuse3 python3-venv
     - python3 -m venv /opt/venv
     - . /opt/venv/bin/activate
-    # Compile uo2cb only if the cache has no wheel of this commit.
-    - wheels=.uo2cb-wheels/$(git -C uo2cb rev-parse HEAD)
-    - ls "$wheels"/*.whl || { rm -rf .uo2cb-wheels && pip wheel --no-deps --wheel-dir "$wheels" ./uo2cb/tools; }
-    - pip install "$wheels"/*.whl
+    # This also installs pytest. Without the package's name, pip would not look in its cache.
+    - pip install "uo2cb @ $PACKAGE_URL"
   script:
-    # Replace the example with your own stack. Network faults are available only on a privileged runner.
-    - uo2cb lab check --faults available --junit stack.xml -- uo2cb/tools/examples/stack.py
-    # The deselected test needs a privileged runner too.
-    - python3 -m pytest -k "not loads_the_modules" uo2cb/tools/examples/ci/test_tool.py
+    - pytest --junitxml=pytest.xml
+    - uo2cb fail-each --junit fail-each.xml -- ./my-tool create-cluster
+    # Network faults are available only on a privileged runner.
+    - uo2cb lab check --faults available --junit stack.xml -- ./my-stack
   artifacts:
     when: always
-    paths: [check, stack.xml]
+    paths: [check]
     reports:
-      junit: stack.xml
+      junit: [pytest.xml, fail-each.xml, stack.xml]

@@ -1,35 +1,32 @@
-# GitHub Actions workflow that tests a cluster stack. Save it as .github/workflows/stack.yml in a project that has
-# uo2cb as a submodule.
-name: stack
+# GitHub Actions workflow that tests your tool and your cluster stack. Save it as .github/workflows/uo2cb.yml, and
+# remove the steps that you do not need. See `uo2cb help ci`.
+name: uo2cb
 on: [push, pull_request]
 
 jobs:
-  cluster:
+  test:
     runs-on: ubuntu-latest
     steps:
       - uses: actions/checkout@v6
-        with:
-          submodules: true
       - name: Install uo2cb and pytest
-        # Only the first run compiles uo2cb. Later runs take it from the cache.
-        uses: ./uo2cb/.github/actions/install
-      - name: Run the stack check
-        # Replace the example with your own stack.
-        run: uo2cb lab check --faults available --junit stack.xml -- uo2cb/tools/examples/stack.py
-      - name: Test with a shell job
-        run: uo2cb/tools/examples/ci/job.sh
-      - name: Test through the control socket
-        run: python3 uo2cb/tools/examples/ci/test_stack.py
-      - name: Test the stack in a lab
-        run: python3 -m pytest uo2cb/tools/examples/ci/test_lab.py
-      - name: Test a tool and its error paths
-        run: python3 -m pytest uo2cb/tools/examples/ci/test_tool.py
-      - name: Upload logs and timelines
+        id: install
+        # Replace OWNER and TAG. Only the first run compiles uo2cb. Later runs take its wheel from the cache.
+        uses: OWNER/uo2cb/.github/actions/install@TAG
+      - name: Run your tests
+        run: pytest --junitxml=pytest.xml
+      - name: Test your tool's error paths
+        if: ${{ !cancelled() && steps.install.outcome == 'success' }}
+        run: uo2cb fail-each --junit fail-each.xml -- ./my-tool create-cluster
+      - name: Check your stack
+        if: ${{ !cancelled() && steps.install.outcome == 'success' }}
+        run: uo2cb lab check --faults available --junit stack.xml -- ./my-stack
+      - name: Upload the reports, logs and timelines
         if: always()
         uses: actions/upload-artifact@v6
         with:
           name: uo2cb
           path: |
             check
+            pytest.xml
+            fail-each.xml
             stack.xml
-            uo2cb.log

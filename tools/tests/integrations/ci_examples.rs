@@ -3,7 +3,7 @@
 
 use std::error::Error;
 use std::fs;
-use std::os::unix::fs::{chown, symlink};
+use std::os::unix::fs::chown;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -297,22 +297,57 @@ fn missing_stack_fails_its_test_immediately() {
     assert_contains_all(&stdout, &["the stack is missing or not executable", "= 1 failed in "]);
 }
 
-/// Runs the `lab check` command lines of the GitHub and GitLab jobs, which expect uo2cb in a subdirectory of
-/// the project.
+/// The commands with which the GitHub job, the GitLab job or their page tests a project.
+fn test_commands(job: &str) -> Vec<&str> {
+    let commands = job.lines().map(|line| line.trim_start_matches([' ', '-']).trim_start_matches("run: "));
+    let is_test = |command: &&str| {
+        ["pytest -", "uo2cb fail-each ", "uo2cb lab check "].iter().any(|start| command.starts_with(start))
+    };
+    commands.filter(is_test).collect()
+}
+
+const GITHUB_JOB: &str = include_str!("../../examples/ci/workflow.yml");
+
 #[test]
-#[ignore = "host tier: needs python3"]
-fn lab_check_commands_of_the_ci_jobs_pass() {
+fn the_ci_jobs_and_their_page_have_the_same_commands() {
+    let commands = test_commands(GITHUB_JOB);
+
+    assert_eq!(commands.len(), 3, "{commands:?}");
+    assert_eq!(test_commands(include_str!("../../examples/ci/gitlab.yml")), commands);
+    assert_eq!(test_commands(include_str!("../../../docs/start/ci.md")), commands);
+}
+
+#[test]
+fn the_action_that_the_workflow_names_exists() {
+    let (_, rest) = GITHUB_JOB.split_once("uses: OWNER/uo2cb/").unwrap();
+    let (action, _tag) = rest.split_once('@').unwrap();
+
+    assert!(Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(action).join("action.yml").exists());
+}
+
+/// The project has a tool, its tests and a stack, but not uo2cb's sources. conftest.py replaces the wheel's plugin.
+#[test]
+#[ignore = "host tier: needs pytest"]
+fn commands_of_the_ci_jobs_test_the_users_project() {
     let env = TestEnv::mountable();
-    require_file(PYTHON);
+    require_pytest();
     require_namespaces(User::Current);
 
-    symlink(Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap(), env.path("uo2cb")).unwrap();
-    for name in ["workflow.yml", "gitlab.yml"] {
-        let job = fs::read_to_string(Path::new(EXAMPLES).join(name)).unwrap();
-        let check = job.lines().find_map(|line| line.split_once("uo2cb lab check ")).unwrap().1;
-        env.ok(&format!("lab check --seed 1 --only-faults none {check}"));
-        let tests = env.read("stack.xml");
-        assert!(tests.contains("failures=\"0\" errors=\"0\""), "{tests}");
+    for name in ["conftest.py", "tool.py", "test_tool.py"] {
+        env.write(name, env.ok(&format!("examples ci/{name}")));
+    }
+    script(&env.path("my-tool"), &format!("#!/bin/sh\nexec {PYTHON} tool.py up c n1=127.0.0.1\n"));
+    script(&env.path("my-stack"), &env.ok("examples stack.py"));
+
+    for command in test_commands(GITHUB_JOB) {
+        let command = command.replace("lab check ", "lab check --seed 1 --only-faults none ");
+        let mut shell = env.external("sh");
+        shell.args(["-c", &command]).current_dir(&env.dir);
+        expect_exit(shell.env("PATH", env.search_path()).env("TMPDIR", env.path("")), 0);
+    }
+
+    for report in ["pytest.xml", "fail-each.xml", "stack.xml"] {
+        assert_contains_all(&env.read(report), &["<testcase ", "failures=\"0\"", "errors=\"0\""]);
     }
 }
 
@@ -334,17 +369,6 @@ fn jobs_pass_in_a_container() {
 
     let script = "set -e; mount --bind . .; cd \"$PWD\"; mount -o remount,bind,ro /; if touch /var/tmp/x; then exit 9; fi; exec \"$@\"";
     run_all_jobs(&[&container[..], &["sh", "-c", script, "sh"]].concat());
-}
-
-#[test]
-fn files_named_by_the_workflow_exist() {
-    let workflow = fs::read_to_string(Path::new(EXAMPLES).join("workflow.yml")).unwrap();
-    let named = workflow.split_whitespace().filter_map(|word| word.strip_prefix("uo2cb/tools/examples/ci/"));
-    let named: Vec<_> = named.collect();
-    assert_eq!(named, ["job.sh", "test_stack.py", "test_lab.py", "test_tool.py"]);
-    for name in named {
-        assert!(Path::new(EXAMPLES).join(name).exists(), "{name}");
-    }
 }
 
 #[test]
