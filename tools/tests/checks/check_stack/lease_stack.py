@@ -10,6 +10,7 @@ that the peer is dead, so the peer's symlink goes only after a fence or a reboot
     linked      NODE>PEER -> the latest incarnation of PEER that NODE has linked.
 
 A request that has timed out can still reach Redis later. So the last three keys are sorted sets whose scores only grow.
+Redis must not lose them, or a dead node may never be removed.
 """
 
 from __future__ import annotations
@@ -204,7 +205,9 @@ def load_incarnation() -> int:
 
 def save(path: Path, text: str) -> None:
     new = path.with_suffix(".new")
-    new.write_text(text)
+    with new.open("w") as file:
+        print(text, end="", file=file, flush=True)
+        os.fsync(file)
     new.replace(path)
 
 
