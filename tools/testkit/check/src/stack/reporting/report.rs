@@ -38,7 +38,9 @@ impl Activity {
     fn add(&mut self, outcome: &RunOutcome) {
         self.links += outcome.links;
         self.unlinks += outcome.unlinks;
-        self.fences += outcome.fences.len();
+        // Several peers may fence one boot.
+        self.fences +=
+            BTreeSet::from_iter(outcome.fences.iter().map(|fence| (fence.node, fence.booted))).len();
         self.delayed_calls += outcome.delayed_calls;
     }
 }
