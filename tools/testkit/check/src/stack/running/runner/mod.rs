@@ -339,6 +339,9 @@ impl<'a> Runner<'a> {
         self.await_service()?;
         self.await_goal(Goal::Start)?;
         self.outcome.started = true;
+        if self.check.config.service.is_some() && !steps.is_empty() {
+            self.await_first_leases()?;
+        }
         self.outcome.schedule_start = unix_now(None);
 
         for stage in stages(steps) {
@@ -357,6 +360,15 @@ impl<'a> Runner<'a> {
                 self.run_final_kill()
             }
         }
+    }
+
+    /// A stack with leases commonly fences nobody until it has held its own lease for a whole term. The minimizer moves
+    /// steps to the start of the schedule, where they would then have no effect.
+    fn await_first_leases(&mut self) -> Result<(), Abort> {
+        let term = self.check.detection_time();
+        self.start_phase("the stacks to settle", term);
+        let end = self.start_time.elapsed() + term;
+        self.run_until(|runner| runner.start_time.elapsed() >= end)
     }
 
     /// Gives the last joins and leaves some time, without enforcing a deadline.
