@@ -267,7 +267,8 @@ fn keys_of_a_lab_match_the_documentation() {
     require_root();
 
     let mut printed = Printed::default();
-    ok(labs.command("lab up --nodes 2 --mode user --net namespaces").env("UO2CB_CONSUMER_TIMEOUT", "20s"));
+    let mut up = labs.command("lab up --nodes 2 --mode user --net namespaces --service");
+    ok(up.arg("exec sleep 1000").env("UO2CB_CONSUMER_TIMEOUT", "20s"));
     for fault in ["partition", "delay 5ms", "loss 5%"] {
         labs.ok(&format!("lab {fault} 1 2"));
     }

@@ -24,7 +24,11 @@ fn assert_example_passes(user: User, options: &str) {
     assert!(!activity.contains(": 0 symlinks"), "{output}");
     assert!(detection_time.starts_with("failure detection time: "), "{output}");
     assert!(detection_time.ends_with(" faults lasted longer)"), "{output}");
-    assert!(!labs.path("check").exists(), "the output directory is removed");
+    assert_eq!(
+        labs.path("check").exists(),
+        output.contains("warning: "),
+        "only a warning keeps files: {output}"
+    );
 }
 
 #[test]

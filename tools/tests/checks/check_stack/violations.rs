@@ -117,8 +117,6 @@ fn stack_exit_with_status_125_is_a_violation() {
     let checked: CheckResult = serde_json::from_slice(&output.stdout).unwrap();
     assert_eq!(checked.broken.first().map(|broken| &*broken.rule), Some("ended"), "{checked:?}");
 
-    // The node crash at the end of every run reproduces the violation without any other fault.
-    let reproducer = checked.broken[0].enough.as_ref().unwrap();
-    assert!(reproducer.faults.is_empty(), "{reproducer:?}");
-    assert!(reproducer.breaks > 1, "{reproducer:?}");
+    // The node crash at the end of the first run is enough, so there is no step to minimize.
+    assert!(checked.broken[0].enough.is_none(), "{checked:?}");
 }

@@ -217,7 +217,9 @@ def prepared(request): CHANGE
 def test_it(prepared, node, repeat): pass
 """
     pytester.makepyfile(module.replace("CHANGE", change))
-    result = run_inside(pytester, "run --heartbeat-mode user --nodes n1=127.0.0.1 --local n1 --region R")
+    # Only the disk heartbeat has a threshold.
+    heartbeat = "" if "threshold" in change else "--heartbeat-mode user --region R"
+    result = run_inside(pytester, f"run --nodes n1=127.0.0.1 --local n1 {heartbeat}")
     result.assert_outcomes(passed=2 if is_undone else 1, errors=0 if is_undone else 1)
 
 
