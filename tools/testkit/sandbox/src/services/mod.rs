@@ -4,7 +4,7 @@
 //! with 0 after most failures, so [`o2cb_state`] checks the actual result of starting or stopping `o2cb` and `ocfs2`.
 
 mod definition;
-mod disabled_start;
+pub(crate) mod disabled_start;
 mod o2cb_state;
 mod service;
 pub(crate) mod spawn;
@@ -41,6 +41,7 @@ pub(crate) fn set_up(trees: &TreeSource) -> io::Result<()> {
     // that it has not started.
     fs::create_dir_all(unit::RUNTIME_UNITS)?;
     unit_enablement::restore().map_err(|fail| io::Error::other(fail.message))?;
+    disabled_start::hook_init_script()?;
 
     // `--modules-unloaded` emulates a host on which nothing has started o2cb yet.
     if !matches!(trees, TreeSource::Start { modules_unloaded: true, .. }) {
