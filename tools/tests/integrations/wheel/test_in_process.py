@@ -196,6 +196,9 @@ def test_a_reset_never_erases_a_module_fixture(pytester):
         ("threshold.write_text('40'); threshold.write_text('31')", True),
         ("conf.write_text(conf.read_text())", True),
         ("request.addfinalizer(hold().kill)", False),
+        ("sh('mkdir -p /dlm; mount -t ocfs2_dlmfs none /dlm')", True),
+        ("sh('uo2cb call-fault mkdir:*=EIO@1')", False),
+        ("sh('uo2cb call-fault mkdir:*=EIO@1; ! mkdir /sys/kernel/config/cluster/c/node/n2')", True),
     ],
 )
 def test_a_module_fixture_is_judged_by_what_it_leaves(pytester, change, is_undone):
@@ -205,6 +208,7 @@ import pathlib, subprocess, pytest
 threshold = pathlib.Path("/sys/kernel/config/cluster/c/heartbeat/dead_threshold")
 conf = pathlib.Path("/etc/ocfs2/cluster.conf")
 
+def sh(script): subprocess.run(script, shell=True, check=True)
 def hold():
     process = subprocess.Popen(["uo2cb", "hold", "R"], stdout=subprocess.PIPE)
     process.stdout.readline()

@@ -88,11 +88,10 @@ fn hb_ctl_path() -> Vec<u8> {
     fs::read("/proc/sys/fs/ocfs2/nm/hb_ctl_path").unwrap_or_default()
 }
 
-/// One line for each file of the daemon's trees, each hold and each call fault. This makes no call on the trees.
+/// One line for each file of the daemon's trees and for each hold. This makes no call on the trees.
 fn describe_node(client: &mut Client) -> Result<BTreeSet<String>, Failure> {
     let entries = client.snapshot()?.entries.into_iter();
     let mut lines: BTreeSet<_> = entries.map(|entry| format!("{:?} {:?}", entry.path, entry.text)).collect();
-    lines.extend(client.add_call_faults(&[])?.iter().map(|fault| format!("call fault {}", fault.rule)));
     for region in client.state()?.regions {
         lines.extend((1..=region.holds).map(|number| format!("hold {number} of {:?}", region.name)));
     }
@@ -172,6 +171,9 @@ impl InitialState {
         let failed =
             |error| CommandError::new(format!("cannot compare the sandbox with its initial state: {error}"));
         let mut changes: Vec<_> = describe_node(client)?.symmetric_difference(&self.node).cloned().collect();
+        // A call fault that has been injected may have served its purpose.
+        let unused = client.add_call_faults(&[])?.into_iter().filter(|fault| fault.injected == 0);
+        changes.extend(unused.map(|fault| format!("call fault {}", fault.rule)));
 
         let top = match &self.kind {
             SandboxKind::Fallback { semaphores } => fallback_files_dir(Path::new(semaphores)),
@@ -191,8 +193,10 @@ impl InitialState {
 
         for file in self.files.changes(&top).map_err(failed)? {
             // `o2cb remove-cluster` leaves an empty file. A written setting stays even if it gets its old value again.
+            // Stopping the unconfigured service is a cleanup.
             let is_harmless = file.is_new_and_empty && file.path.ends_with(&CLUSTER_CONF[1..])
-                || file.path.starts_with(WRITTEN_SETTINGS);
+                || file.path.starts_with(WRITTEN_SETTINGS)
+                || file.path == services::disabled_start::state_file();
             if !is_harmless {
                 changes.push(format!("{:?} {:x}", file.path, file.checksum));
             }

@@ -47,11 +47,13 @@ impl SavedMounts {
         Ok(Self { modules_unloaded, mounts: mounts.collect() })
     }
 
-    /// Describes the mounts that have appeared or disappeared.
+    /// Describes the mounts that have appeared or disappeared. /dlm does not count while the modules are loaded from the
+    /// start, because loading them again mounts it as a side effect.
     pub(super) fn changes(&self) -> io::Result<Vec<String>> {
         let current = Self::save(self.modules_unloaded)?.mounts;
         let all = current.iter().chain(&self.mounts);
         let changed = all.filter(|mount| current.contains(mount) != self.mounts.contains(mount));
+        let changed = changed.filter(|(_, point)| self.modules_unloaded || point != Path::new(DLM));
         Ok(changed.map(|(_, point)| format!("mount {point:?}")).collect())
     }
 
