@@ -14,6 +14,8 @@ const DIAGNOSTIC_WORDS: &str = "again attempt attempted attempting attempts can'
 const TIMING_WORDS: [&str; 2] = ["took", "elapsed"];
 const TIME_UNITS: &str =
     "ns us µs ms s sec secs second seconds millisecond milliseconds m min minute minutes";
+/// The other words of a duration such as "less than a second" or "1 minute and 5 seconds".
+const DURATION_WORDS: &str = "a about almost and few less one over than under";
 
 /// The names of the items in the trees, and those among the command's arguments.
 pub(super) struct Names(BTreeSet<String>);
@@ -52,8 +54,11 @@ impl Names {
         let mask = |line: &str| {
             let word =
                 self.words(line, &[]).into_iter().find(|word| TIMING_WORDS.contains(&word.as_str()))?;
-            let duration = duration_near(line, line.to_ascii_lowercase().find(&word)?)?;
-            Some(format!("{}*{}", &line[..duration.start], &line[duration.end..]))
+            let mut masked = line.to_owned();
+            for duration in durations(line, line.to_ascii_lowercase().find(&word)?).into_iter().rev() {
+                masked.replace_range(duration, "*");
+            }
+            Some(masked)
         };
         output.lines().map(|line| mask(line).unwrap_or_else(|| line.into()) + "\n").collect()
     }
@@ -74,24 +79,45 @@ impl Names {
     }
 }
 
-/// The first duration after `position`, or else the last one before it. It consists of numbers and their units.
-fn duration_near(line: &str, position: usize) -> Option<Range<usize>> {
-    let mut durations = Vec::<Range<usize>>::new();
+/// The durations in a line that has a timing word at `position`. If none has a unit, that is the first number after the
+/// word, or else the last one before it.
+fn durations(line: &str, position: usize) -> Vec<Range<usize>> {
+    let is_in = |list: &str, word: &str| list.split(' ').any(|listed| listed == word);
+    let (mut with_units, mut numbers) = (Vec::<Range<usize>>::new(), Vec::<Range<usize>>::new());
+    // The adjacent words so far that can be part of a duration.
+    let mut phrase = 0..0;
     let mut start = 0;
-    for word in line.split(|char: char| char.is_ascii() && !char.is_ascii_alphanumeric() && char != '.') {
-        let end = start + word.len();
+
+    for word in
+        line.split(|char: char| char.is_ascii() && !char.is_ascii_alphanumeric() && !"<~.".contains(char))
+    {
+        let range = start..start + word.trim_end_matches('.').len();
+        start += word.len() + 1;
+        // ISO 8601 writes PT1M5S.
+        let word = line[range.clone()].trim_start_matches(['<', '~']).trim_start_matches("PT").to_lowercase();
         let is_number = word.starts_with(|char: char| char.is_ascii_digit());
-        let is_unit = TIME_UNITS.split(' ').any(|unit| unit == word.trim_end_matches('.'));
-        match durations.last_mut() {
-            Some(last) if (is_number || is_unit) && matches!(&line[last.end..start], " " | ":" | ",") => {
-                last.end = end
-            }
-            _ if is_number => durations.push(start..end),
-            _ => {}
+        let unit = word.rsplit(|char: char| char.is_ascii_digit()).next().unwrap_or_default();
+        let has_unit = is_in(TIME_UNITS, if is_number { unit } else { &word });
+        if !is_number && !has_unit && !is_in(DURATION_WORDS, &word) {
+            continue;
         }
-        start = end + 1;
+
+        let continues = !phrase.is_empty() && matches!(&line[phrase.end..range.start], " " | ":" | ",");
+        phrase = if continues { phrase.start..range.end } else { range };
+        if has_unit || is_number {
+            let found = if has_unit { &mut with_units } else { &mut numbers };
+            found.retain(|earlier| earlier.start != phrase.start);
+            found.push(phrase.clone());
+        }
     }
-    durations.iter().find(|duration| duration.start > position).or(durations.last()).cloned()
+
+    // A unit alone may be an ordinary word, as in "the second node took 5" or "elapsed_ms=5".
+    with_units
+        .retain(|found| line[found.clone()].contains(|char: char| char.is_ascii_digit() || char == ' '));
+    if with_units.is_empty() {
+        with_units.extend(numbers.iter().find(|number| number.start > position).or(numbers.last()).cloned());
+    }
+    with_units
 }
 
 /// Splits a text without splitting a name such as `fail-over.example.com`.

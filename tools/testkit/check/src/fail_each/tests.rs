@@ -229,7 +229,21 @@ fn only_the_duration_in_a_line_is_ignored() {
             "out port 7777, took 0 s, 2 nodes",
             "wrong-output: 'port 7777, took *, 2 nodes' instead of 'port 7777, took *, 3 nodes'",
         );
-    tool("", "out n1 up (0:00:00 elapsed)").expect("out n1 up (0:00:01 elapsed)", "");
+    for (control, retried) in [
+        ("n1 up (0:00:00 elapsed)", "n1 up (0:00:01 elapsed)"),
+        ("the second node took 0", "the second node took 1"),
+        ("took <1s", "took 2s"),
+        ("took 0 seconds", "took 1 minute and 5 seconds"),
+        ("took less than a second", "took 1 second"),
+        ("elapsed: PT0S", "elapsed: PT1M5S"),
+        ("took 0 s (user 0 s, waiting 0 s)", "took 2 s (user 0 s, waiting 2 s)"),
+    ] {
+        tool("", &format!("out {control}")).expect(&format!("out {retried}"), "");
+    }
+    tool("", "out took 0 s and 3 nodes").expect(
+        "out took 1 s and 2 nodes",
+        "wrong-output: 'took * and 2 nodes' instead of 'took * and 3 nodes'",
+    );
     tool("", "out elapsed_ms=3").expect("out elapsed_ms=1003", "");
 }
 
