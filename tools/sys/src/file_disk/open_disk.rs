@@ -27,7 +27,7 @@ const CANNOT_RESIZE: &str =
     "a disk cannot be resized or truncated; to erase it, write zeros with `dd if=/dev/zero`";
 const CANNOT_APPEND: &str = "a disk cannot be appended to; write at an offset, as with `dd seek=N`";
 const SKIPS_DATA: &str = "a program has truncated this disk and then skipped old data, which a disk would keep; \
-    open it without truncation, as with `dd conv=notrunc`, or write the holes too, as with `cat`";
+    open it without truncation (`dd of=DISK conv=notrunc`, `1<>DISK`, mode r+b), or write the holes too (`cat`)";
 
 /// The image of a file disk.
 #[derive(Clone, Copy)]
