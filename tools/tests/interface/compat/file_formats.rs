@@ -8,7 +8,8 @@ use std::{fs, thread};
 use serde_json::Value;
 use uo2cb_test_support::poll::until;
 
-use crate::common::{TestEnv, expect_error, require_fuse};
+use crate::common::labs::Labs;
+use crate::common::{TestEnv, User, expect_error, expect_exit, kill_and_wait, require_fuse};
 use crate::interface::compat::{recorded, start_region};
 
 /// The commits of the releases, oldest first.
@@ -20,14 +21,19 @@ const SECTOR: usize = 512;
 /// Since this release, newlines pad a fence record to `RECORD_BYTES`. The recordings omit them.
 const FIRST_WITH_PADDING: &str = "b2185e8";
 const RECORD_BYTES: usize = 4096;
+/// Since this release, every node has a record, and the stack check saves its reproducers.
+const FIRST_WITH_NODE_RECORDS: &str = "962766b";
+
+fn releases_since(first: &str) -> impl Iterator<Item = &'static str> {
+    RELEASES.into_iter().skip_while(move |release| *release != first)
+}
 
 pub(super) fn without_padding(record: &str) -> String {
     format!("{}\n", record.trim_end_matches('\n'))
 }
 
 fn with_padding(release: &str, record: String) -> String {
-    let is_padded =
-        RELEASES.iter().skip_while(|other| **other != FIRST_WITH_PADDING).any(|other| *other == release);
+    let is_padded = releases_since(FIRST_WITH_PADDING).any(|other| other == release);
     let padding = if is_padded { RECORD_BYTES - record.len() } else { 0 };
     record + &"\n".repeat(padding)
 }
@@ -72,6 +78,42 @@ pub(crate) fn fence() -> String {
 
     assert_eq!(node.wait().unwrap().code(), Some(86));
     fs::read_to_string(record_in(&env.path("run")).unwrap()).unwrap()
+}
+
+/// Mounts a node and kills it. Returns the path and the content of its record.
+fn kill_node(env: &TestEnv) -> (PathBuf, Value) {
+    env.ok("mount config");
+    kill_and_wait(env.pid(), libc::SIGKILL);
+    let file = record_in(&env.path("run")).unwrap();
+    let record = fs::read_to_string(&file).unwrap();
+    (file, serde_json::from_str(record.lines().next().unwrap()).unwrap())
+}
+
+pub(super) fn killed_node() -> String {
+    let env = TestEnv::mountable();
+    let (_, record) = kill_node(&env);
+    env.ok("umount --all");
+    format!("{record}\n")
+}
+
+/// Checks a stack that never links its peers. The command and the options are part of a reproducer's name.
+fn check_broken_stack(labs: &Labs) {
+    let stack = "c=/sys/kernel/config/cluster/c; ln -s $c/node/$UO2CB_NODE $c/heartbeat/R/; exec sleep 600";
+    let options = "--nodes 2 --detection-time 1s --timeout 60m --no-minimize --jobs 1 --runs 1 --fail-fast";
+    expect_exit(labs.command(&format!("lab check {options} -- sh -c")).arg(stack), 1);
+}
+
+fn copy_files(from: &Path, to: &Path) {
+    fs::create_dir_all(to).unwrap();
+    for entry in fs::read_dir(from).unwrap().map(Result::unwrap) {
+        fs::copy(entry.path(), to.join(entry.file_name())).unwrap();
+    }
+}
+
+pub(super) fn save_reproducers(dir: &Path) {
+    let labs = Labs::with_namespaces(User::Current);
+    check_broken_stack(&labs);
+    copy_files(&labs.path("check/reproducers"), dir);
 }
 
 fn record_in(dir: &Path) -> Option<PathBuf> {
@@ -161,6 +203,38 @@ fn old_fence_records_are_reported() {
         for key in ["why", "time", "pid"] {
             assert_eq!(last[key], record[key], "{release}: {key}");
         }
+    }
+}
+
+#[test]
+#[needs(Fuse)]
+fn the_mounts_in_an_old_node_record_are_removed() {
+    for release in releases_since(FIRST_WITH_NODE_RECORDS) {
+        let env = TestEnv::mountable();
+        let (file, own) = kill_node(&env);
+        let mut record: Value =
+            serde_json::from_slice(&fs::read(recorded(release, "node.json")).unwrap()).unwrap();
+        for key in ["/place", "/socket", "/mounts/0/device", "/mounts/0/point"] {
+            *record.pointer_mut(key).unwrap() = own.pointer(key).unwrap().clone();
+        }
+        fs::write(file, with_padding(release, format!("{record}\n"))).unwrap();
+
+        env.ok("umount --all");
+
+        assert!(!env.has_mounts(), "{release}");
+    }
+}
+
+#[test]
+#[needs(Fuse, Namespaces)]
+fn old_reproducers_are_replayed() {
+    for release in releases_since(FIRST_WITH_NODE_RECORDS) {
+        let labs = Labs::with_namespaces(User::Current);
+        copy_files(&recorded(release, "reproducers"), &labs.path("check/reproducers"));
+
+        check_broken_stack(&labs);
+
+        assert!(labs.path("check/reproducer-1/merged.log").exists(), "{release}");
     }
 }
 
