@@ -35,8 +35,8 @@
 //!    For the first one of each rule, the minimizer ([`shrink`]) searches for the fewest steps that reproduce it. The
 //!    check ends with a block for each of the [`violated_rules`].
 //! 10. When all runs have finished, [`coverage`] compares what took effect with what the user has asked for.
-//!     [`summary`](crate::summary) turns that evidence into the verdict: FAIL after any violation, INCONCLUSIVE after
-//!     an error or if required evidence is missing, and PASS otherwise.
+//!     [`summary`](crate::results::summary) turns that evidence into the verdict: FAIL after any violation,
+//!     INCONCLUSIVE after an error or if required evidence is missing, and PASS otherwise.
 //!
 //! # Terms
 //!

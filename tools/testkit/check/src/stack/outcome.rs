@@ -36,7 +36,7 @@ pub(super) struct Run {
     /// The file of that reproducer, if it has never been minimized.
     pub(super) unminimized_file: Option<PathBuf>,
     /// Whether a run that fails or warns keeps its directory and gets a timeline. If this is false, a failed run leaves
-    /// only its logs, and the caller must [`clear`](crate::owned_files::clear) them.
+    /// only its logs, and the caller must [`clear`](crate::output_dir::owned_files::clear) them.
     pub(super) keep: bool,
 }
 

@@ -1,5 +1,5 @@
 //! Makes job control work for a command that is not in the process group of the
-//! [parent process](super::parent_process).
+//! [parent process](super::parent).
 //!
 //! The caller's shell knows only the parent's group. If the command's group is stopped for using the terminal, the
 //! parent stops its own group too. After `fg`, it passes the terminal on to the command.

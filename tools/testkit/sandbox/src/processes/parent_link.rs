@@ -1,5 +1,5 @@
 //! The connection of a supervisor, which is the sandbox's init or the tracer, to the
-//! [parent process](super::parent_process).
+//! [parent process](super::parent).
 //!
 //! The supervisor inherits the parent's blocked signals, so it passes on only the signals that the parent reports.
 
