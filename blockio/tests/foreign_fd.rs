@@ -184,8 +184,8 @@ fn caller_name_need_not_be_utf8() {
     );
 }
 
-#[test]
 #[needs(Unshare)]
+#[test]
 fn thread_with_unshared_fd_table() {
     Need::Unshare.require();
     let dir = tempfile::tempdir().unwrap();

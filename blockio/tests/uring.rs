@@ -74,8 +74,8 @@ fn wait(queue: &mut Uring, done: impl Fn() -> bool) {
     }
 }
 
-#[test]
 #[needs(IoUring)]
+#[test]
 fn hung_reads_delay_no_other_disk() {
     let mut queue = ring();
     let dir = tempfile::tempdir().unwrap();
@@ -98,8 +98,8 @@ fn hung_reads_delay_no_other_disk() {
 }
 
 /// Waiting for hung disks must not spin on the CPU.
-#[test]
 #[needs(IoUring)]
+#[test]
 fn wait_for_hung_disks_blocks_until_woken() {
     let mut queue = ring();
     let mut ends = hung_reads(&mut queue, 3);
@@ -125,8 +125,8 @@ fn wait_for_hung_disks_blocks_until_woken() {
     run_all(&mut queue, 3);
 }
 
-#[test]
 #[needs(IoUring)]
+#[test]
 fn removed_disk_is_kept_until_its_requests_complete() {
     let mut queue = ring();
     let (device, mut end) = HungDisk::new();
@@ -155,8 +155,8 @@ fn removed_disk_is_kept_until_its_requests_complete() {
     assert_eq!(run(&mut queue, |queue| queue.read(third, 4, 0, 512)).bytes, [3; 10]);
 }
 
-#[test]
 #[needs(IoUring)]
+#[test]
 fn ring_can_be_dropped_with_requests_in_flight() {
     let mut queue = ring();
     let (device, mut end) = HungDisk::new();
@@ -170,8 +170,8 @@ fn ring_can_be_dropped_with_requests_in_flight() {
     let _ = end.write_all(&[1; 512]);
 }
 
-#[test]
 #[needs(IoUring)]
+#[test]
 fn kernel_errors_are_returned_in_completions() {
     let mut queue = ring();
     let (device, end) = HungDisk::new();
@@ -183,16 +183,16 @@ fn kernel_errors_are_returned_in_completions() {
     assert_eq!(run(&mut queue, |queue| queue.read(disk, 2, 0, 512)).result, Ok(0));
 }
 
-#[test]
 #[needs(IoUring)]
+#[test]
 fn a_device_without_a_descriptor_is_refused() {
     let mut queue = ring();
     let memory = Arc::new(uo2cb_blockio::MemDisk::new("m", 512, 4096));
     assert_eq!(queue.add(memory, BUFFER_SIZES).unwrap_err(), Errno::OPNOTSUPP);
 }
 
-#[test]
 #[needs(IoUring)]
+#[test]
 fn number_of_disks_is_limited() {
     let mut queue = ring();
     let (device, mut end) = HungDisk::new();

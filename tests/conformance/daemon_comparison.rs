@@ -10,16 +10,16 @@ use uo2cb_tests::parallel;
 
 use crate::mapped_root::run_as_mapped_root;
 
-#[test]
 #[needs(Fuse, Namespaces)]
+#[test]
 fn rootless_lists_match_kernel_6_1() {
     run_as_mapped_root("conformance::rootless_lists_match_kernel_6_1", || {
         compare(DEFAULT_SERIES, conformance::rootless_sessions(), false);
     });
 }
 
-#[test]
 #[needs(Fuse, Namespaces)]
+#[test]
 fn rootless_lists_match_the_newest_kernel() {
     run_as_mapped_root("conformance::rootless_lists_match_the_newest_kernel", || {
         compare(NEWEST, conformance::rootless_sessions(), false);
@@ -40,8 +40,8 @@ fn full_lists_match_the_newest_kernel() {
     compare_as_root(NEWEST, false);
 }
 
-#[test]
 #[needs(Fuse, Namespaces)]
+#[test]
 fn the_user_heartbeat_matches_suse() {
     run_as_mapped_root("conformance::the_user_heartbeat_matches_suse", || {
         let matches = conformance::compare_with_suse().unwrap_or_else(|error| panic!("{error}"));
@@ -49,8 +49,8 @@ fn the_user_heartbeat_matches_suse() {
     });
 }
 
-#[test]
 #[needs(Fuse, Namespaces)]
+#[test]
 fn the_fallback_matches_fuse() {
     run_as_mapped_root("conformance::the_fallback_matches_fuse", || compare_fallback(false));
 }

@@ -70,8 +70,8 @@ fn user_heartbeat() {
     run_scenario("user", "play user");
 }
 
-#[test]
 #[uo2cb_test_needs::needs(Fuse)]
+#[test]
 #[ignore = "vm tier: needs QEMU"]
 fn disk_heartbeat() {
     run_scenario("disk", "play disk");

@@ -8,8 +8,8 @@ fn ring() -> Uring {
     Uring::new().unwrap()
 }
 
-#[test]
 #[uo2cb_test_needs::needs(IoUring)]
+#[test]
 fn works_with_and_without_registered_tables() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("disk");
@@ -64,8 +64,8 @@ fn enter_fails_with(errno: i32) {
     }
 }
 
-#[test]
 #[uo2cb_test_needs::needs(IoUring)]
+#[test]
 fn failing_io_uring_enter_is_retried_with_backoff() {
     const TEST_DURATION: Duration = Duration::from_millis(500);
     for errno in [libc::EAGAIN, libc::EBUSY] {
@@ -108,8 +108,8 @@ fn failing_io_uring_enter_is_retried_with_backoff() {
 }
 
 /// The kernel counts a wait in io_uring_enter(2) as iowait.
-#[test]
 #[uo2cb_test_needs::needs(IoUring)]
+#[test]
 fn an_idle_queue_does_not_wait_in_io_uring_enter() {
     let mut queue = ring();
     let file = tempfile::NamedTempFile::new().unwrap();

@@ -26,8 +26,8 @@ pub(crate) fn thread_queue() -> Box<dyn Queue> {
 macro_rules! for_each_queue {
     ($name:ident) => {
         mod $name {
-            #[test]
             #[uo2cb_test_needs::needs(IoUring)]
+            #[test]
             fn with_io_uring() {
                 super::$name($crate::common::uring_queue());
             }

@@ -14,6 +14,11 @@ const REMEDY: &str = "once that is fixed, run `cargo clean -p uo2cb-test-needs`"
 /// started, so the host is probed when the test is compiled.
 #[proc_macro_attribute]
 pub fn needs(arguments: TokenStream, test: TokenStream) -> TokenStream {
+    // Attributes are expanded in order, and `#[test]` removes itself.
+    let is_test_attribute =
+        |token| matches!(token, TokenTree::Group(group) if group.stream().to_string() == "test");
+    assert!(test.clone().into_iter().any(is_test_attribute), "put #[needs] above #[test]");
+
     let mut missing = arguments.into_iter().filter_map(|argument| match argument {
         TokenTree::Ident(name) => probe(&name.to_string()),
         TokenTree::Literal(path) => {

@@ -44,8 +44,8 @@ macro_rules! for_each_user {
     };
     (@define $name:ident, [$(#[$current:meta])?], $reason:literal) => {
         mod $name {
-            #[test]
             $(#[$current])?
+            #[test]
             fn as_current_user() {
                 super::$name($crate::common::User::Current);
             }

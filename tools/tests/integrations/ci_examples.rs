@@ -22,8 +22,8 @@ const STACK: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/examples/stack.py");
 // Each Rust example is itself a `#[test]` function, but must run only if its preconditions are met. The examples
 // are therefore declared inside functions, where the test harness does not register them.
 
-#[test]
 #[needs(Fuse)]
+#[test]
 fn single_node_rust_example_passes() -> Result<(), Box<dyn Error>> {
     require_fuse();
     run_single_node_example()
@@ -127,8 +127,8 @@ const EVICT_LIVE_NODE: &str = "run 1 -- rm /sys/kernel/config/cluster/c/heartbea
 /// A script that makes the local node declare all nodes up.
 const LINK_ALL: &str = "cd /sys/kernel/config/cluster/c; for n in $UO2CB_NODES; do ln -s $PWD/node/$n heartbeat/$UO2CB_REGION/$n; done";
 
-#[test]
 #[needs(Fuse, Namespaces)]
+#[test]
 fn lab_can_be_controlled_from_rust() {
     let env = TestEnv::mountable();
     require_namespaces(User::Current);
@@ -173,8 +173,8 @@ fn lab_can_be_controlled_from_rust() {
     assert_eq!(missing.to_string(), "/nowhere/uo2cb: No such file or directory");
 }
 
-#[test]
 #[needs(Fuse, Namespaces)]
+#[test]
 fn lab_errors_have_a_kind() {
     let missing = Lab::builder().program("/nowhere/uo2cb").up("").unwrap_err();
     assert_eq!(missing.kind(), ErrorKind::Io);

@@ -22,8 +22,8 @@ use crate::common::{
     stdout_lines, stdout_of, text, until, wait_for_exit, wait_for_termination,
 };
 
-#[test]
 #[needs(Fuse)]
+#[test]
 fn mount_returns_when_the_tree_is_usable_and_umount_when_it_is_gone() {
     let env = TestEnv::mountable();
 
@@ -63,8 +63,8 @@ fn invalid_mount_points_are_rejected() {
     assert_eq!(fs::read_dir(env.run_dir()).map_or(0, Iterator::count), 0);
 }
 
-#[test]
 #[needs(Fuse)]
+#[test]
 fn unusable_mount_points_are_refused() {
     let env = TestEnv::mountable();
     env.write("file", "");
@@ -137,8 +137,8 @@ fn format_writes_every_byte() {
     env.fails("format disk", 1, "File exists");
 }
 
-#[test]
 #[needs(Fuse)]
+#[test]
 fn unmounting_one_tree_stops_the_node() {
     let env = TestEnv::mountable();
     env.create_dirs(&["sys", "debug"]);
@@ -157,8 +157,8 @@ fn unmounting_one_tree_stops_the_node() {
     assert!(!env.run_dir().join(format!("{pid}.sock")).exists());
 }
 
-#[test]
 #[needs(Fuse)]
+#[test]
 fn shutdown_is_clean_under_load() {
     for signal in [None, Some(libc::SIGTERM), Some(libc::SIGINT), None, Some(libc::SIGTERM)] {
         let env = TestEnv::mountable();
@@ -195,8 +195,8 @@ fn shutdown_is_clean_under_load() {
 
 /// Covers the errors that need a real daemon: those from the operating system, and those of calls through a
 /// mount.
-#[test]
 #[needs(Fuse)]
+#[test]
 fn log_explains_errors_and_collapses_repeats() {
     let env = TestEnv::mountable();
     let pid = env.mount();
@@ -242,8 +242,8 @@ fn log_explains_errors_and_collapses_repeats() {
     assert_eq!(log.matches("num must be between 0 and 254 (ERANGE)").count() + counted, 5000, "{log}");
 }
 
-#[test]
 #[needs(Fuse)]
+#[test]
 fn foreground_node_can_log_to_stdout() {
     let env = TestEnv::mountable();
     let child =
@@ -273,8 +273,8 @@ fn assert_no_files(env: &TestEnv) {
     assert_eq!(entries.len(), 1, "only the fixture's mount point may remain: {entries:?}");
 }
 
-#[test]
 #[needs(Fuse)]
+#[test]
 fn demo_succeeds_and_cleans_up() {
     let env = TestEnv::mountable();
     let out = ok(&mut demo(&env, ""));
@@ -330,8 +330,8 @@ fn interrupt_demo(after_line: &str, how: Interruption) {
     }
 }
 
-#[test]
 #[needs(Fuse)]
+#[test]
 fn interrupted_demo_cleans_up() {
     require_fuse();
 
@@ -370,8 +370,8 @@ fn help_fits_the_width_of_a_terminal() {
     }
 }
 
-#[test]
 #[needs(Fuse)]
+#[test]
 fn watch_and_hold_exit_when_their_pipe_is_closed() {
     let env = TestEnv::mounted("");
     for args in ["watch", "hold R", "watch --json"] {
@@ -389,8 +389,8 @@ fn watch_and_hold_exit_when_their_pipe_is_closed() {
     assert_eq!(env.status().consumers, 0);
 }
 
-#[test]
 #[needs(Fuse)]
+#[test]
 fn json_stream_ends_with_a_reason() {
     let env = TestEnv::mounted("");
     for args in ["watch --json", "hold R --json"] {
@@ -480,8 +480,8 @@ fn completes_options_regions_and_mounts(shell: &str) {
     }
 }
 
-#[test]
 #[needs(Fuse)]
+#[test]
 fn bash_completes_options_regions_and_mounts() {
     completes_options_regions_and_mounts("bash");
 }
@@ -509,8 +509,8 @@ fn help_pages_use_the_pager_on_a_terminal() {
     }
 }
 
-#[test]
 #[needs(Fuse)]
+#[test]
 fn status_accepts_the_tree_as_an_argument() {
     let env = TestEnv::mounted("");
     let status = |options: &str| {
@@ -523,8 +523,8 @@ fn status_accepts_the_tree_as_an_argument() {
     crate::common::expect_error(&mut status("--mount other"), 2, "either with DIR or with --mount");
 }
 
-#[test]
 #[needs(Fuse)]
+#[test]
 fn mount_recommends_status_only_on_a_terminal() {
     const HINT: &str = "`uo2cb status` says why";
     let env = TestEnv::mountable();
@@ -545,8 +545,8 @@ fn demo_reports_a_full_output_device() {
     fails(&mut full, 1, "standard output: No space left on device");
 }
 
-#[test]
 #[needs(Fuse)]
+#[test]
 fn node_notifies_systemd_and_exports_metrics() {
     for is_file in [true, false] {
         let env = TestEnv::mountable();
@@ -577,8 +577,8 @@ fn node_notifies_systemd_and_exports_metrics() {
 }
 
 /// A stale metrics file would report a dead node as healthy.
-#[test]
 #[needs(Fuse)]
+#[test]
 fn metrics_report_a_dead_or_unstarted_node_as_down() {
     let env = TestEnv::mountable();
     env.create_dirs(&["a", "b"]);

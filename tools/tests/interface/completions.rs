@@ -170,14 +170,14 @@ fn assert_prefixes_are_completed(shell: &Shell) {
     terminal.wait_for_exit();
 }
 
-#[test]
 #[needs(Fuse, "/bin/bash")]
+#[test]
 fn bash_offers_only_plain_names() {
     assert_only_plain_names_are_offered(&BASH);
 }
 
-#[test]
 #[needs(Fuse, "/bin/bash")]
+#[test]
 fn bash_completes_partial_names() {
     assert_prefixes_are_completed(&BASH);
 }

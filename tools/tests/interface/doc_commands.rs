@@ -52,8 +52,8 @@ fn sections(page: &str) -> Vec<(String, String)> {
 macro_rules! pages {
     ($list:ident, $run:expr; $($(#[$tier:meta])? $test:ident $page:literal,)+) => {
         const $list: &[&str] = &[$($page),+];
-        $(#[test]
-        $(#[$tier])?
+        $($(#[$tier])?
+        #[test]
         fn $test() {
             $run($page);
         })+
@@ -161,8 +161,8 @@ fn user_heartbeat(user: User) {
 }
 for_each_user!(user_heartbeat, needs(Fuse, Namespaces));
 
-#[test]
 #[needs(Fuse, Namespaces)]
+#[test]
 fn status_is_shown_whole() {
     const PAGE: &str = "docs/node/running-a-node.md";
     let (title, commands) =

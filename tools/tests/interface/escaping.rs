@@ -21,8 +21,8 @@ const NAMES: [(&[u8], &str, &str); 5] = [
     ),
 ];
 
-#[test]
 #[needs(Fuse)]
+#[test]
 fn all_commands_resolve_unusual_names() {
     let env = TestEnv::mountable();
     env.ok(&format!("mount config --heartbeat-mode user --nodes n1=127.0.0.1:{} --local n1", reserve()));
@@ -54,8 +54,8 @@ fn all_commands_resolve_unusual_names() {
     }
 }
 
-#[test]
 #[needs(Fuse)]
+#[test]
 fn control_characters_are_escaped_in_all_output() {
     let env = TestEnv::mountable();
     let dir = env.path("tree\u{202e}\n\u{85}");
@@ -94,8 +94,8 @@ fn control_characters_are_escaped_in_all_output() {
     ok(env.command("umount").arg(&dir));
 }
 
-#[test]
 #[needs(Fuse)]
+#[test]
 fn disk_name_cannot_forge_an_output_line() {
     let env = TestEnv::mountable();
     let disk = "a\\b\nforged";

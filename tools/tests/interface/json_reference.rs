@@ -294,8 +294,8 @@ fn keys_of_a_lab_match_the_documentation() {
     printed.check(&["lab status --json"]);
 }
 
-#[test]
 #[needs(Fuse)]
+#[test]
 fn keys_of_user_heartbeat_match_the_documentation() {
     require_fuse();
     let mut printed = Printed::default();

@@ -249,8 +249,8 @@ fn documented_attributes(env: &TestEnv, method: &str) -> Attributes {
     documented
 }
 
-#[test]
 #[needs(Fuse)]
+#[test]
 fn attributes_have_the_documented_modes_and_defaults() {
     require_fuse();
 

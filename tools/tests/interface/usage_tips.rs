@@ -43,8 +43,8 @@ fn usage_errors_name_the_working_form() {
     env.fails("timeline lab -o page.html", 1, "lab/*.log");
 }
 
-#[test]
 #[needs(Fuse)]
+#[test]
 fn hold_explains_how_to_set_the_local_node() {
     let env = TestEnv::mountable();
     env.mount();

@@ -66,8 +66,8 @@ fn edits_are_applied(labs: &Labs) {
     labs.ok("lab status");
 }
 
-#[test]
 #[needs(Fuse, Namespaces)]
+#[test]
 fn edits_are_applied_in_a_sandbox() {
     let labs = Labs::of(User::Current);
     labs.ok(UP);
@@ -81,8 +81,8 @@ fn edits_are_applied_in_the_fallback() {
     edits_are_applied(&labs);
 }
 
-#[test]
 #[needs(Fuse, Namespaces)]
+#[test]
 fn global_heartbeat_starts_only_the_listed_regions() {
     let labs = Labs::of(User::Current);
     labs.ok(&format!("{UP},mode=global --disks 2"));
@@ -100,8 +100,8 @@ fn global_heartbeat_starts_only_the_listed_regions() {
     assert_eq!(regions(), "*/\n");
 }
 
-#[test]
 #[needs(Fuse, Namespaces)]
+#[test]
 fn a_bad_file_is_reported_and_can_be_repaired() {
     let labs = Labs::of(User::Current);
     labs.ok(UP);
@@ -132,8 +132,8 @@ fn a_bad_file_is_reported_and_can_be_repaired() {
     assert_eq!(sh(&labs, SHOW), UNEDITED);
 }
 
-#[test]
 #[needs(Fuse, Namespaces)]
+#[test]
 fn a_lab_has_short_timeouts_by_default() {
     let labs = Labs::of(User::Current);
     labs.ok("lab up --nodes 2 --fast-clock");

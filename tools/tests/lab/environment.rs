@@ -8,8 +8,8 @@ use crate::common::{PYTHON, User, ok, text};
 const PRINT_ENV: &str =
     r#"echo "$UO2CB_LAB $UO2CB_NODE of $UO2CB_NODES in $UO2CB_REGION"; command -v uo2cb >&2"#;
 
-#[test]
 #[needs(Fuse, Namespaces)]
+#[test]
 fn variables_are_the_same_in_all_run_modes() {
     let labs = Labs::of(User::Current);
     labs.ok("lab up --mode user --nodes 3");
@@ -30,8 +30,8 @@ fn variables_are_the_same_in_all_run_modes() {
 }
 
 /// With `--kernel-version 7.3`, readdir lists attributes before directories, as Linux 7.3 does.
-#[test]
 #[needs(Fuse, Namespaces)]
+#[test]
 fn kernel_version_option_applies_to_the_nodes() {
     let labs = Labs::of(User::Current);
     let last = || ok(labs.command("lab run 1 -- sh -c").arg("ls -U /sys/kernel/config/cluster | tail -n 1"));
@@ -49,8 +49,8 @@ fn kernel_version_option_applies_to_the_nodes() {
     assert_eq!(last(), "heartbeat_mode\n");
 }
 
-#[test]
 #[needs(Fuse, Namespaces)]
+#[test]
 fn data_directory_survives_a_node_restart() {
     let labs = Labs::of(User::Current);
     labs.ok("lab up --mode user --nodes 2");

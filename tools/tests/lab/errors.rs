@@ -7,8 +7,8 @@ use serde_json::json;
 use crate::common::labs::Labs;
 use crate::common::{User, expect_error, expect_exit, ok, send_request};
 
-#[test]
 #[needs(Fuse, Namespaces)]
+#[test]
 fn a_missing_lab_or_unusable_path_is_reported_in_one_line() {
     let labs = Labs::of(User::Current);
     labs.fails("lab status", "lab: no lab found; start one with `uo2cb lab up`");
@@ -16,8 +16,8 @@ fn a_missing_lab_or_unusable_path_is_reported_in_one_line() {
     labs.fails("lab up --disk none", "none: no such file; create it with: uo2cb format none");
 }
 
-#[test]
 #[needs(Fuse, Namespaces)]
+#[test]
 fn recommended_commands_quote_their_paths() {
     let labs = Labs::of(User::Current);
     let name = "my $lab";
@@ -33,8 +33,8 @@ fn recommended_commands_quote_their_paths() {
     assert!(!labs.path(name).exists());
 }
 
-#[test]
 #[needs(Fuse, Namespaces)]
+#[test]
 fn a_directory_that_only_resembles_a_lab_is_left_alone() {
     let labs = Labs::of(User::Current);
     fs::create_dir_all(labs.path("mine/run")).unwrap();
@@ -46,8 +46,8 @@ fn a_directory_that_only_resembles_a_lab_is_left_alone() {
     assert!(labs.path("mine/run/precious").exists());
 }
 
-#[test]
 #[needs(Fuse, Namespaces)]
+#[test]
 fn errors_are_reported_in_one_line() {
     let labs = Labs::of(User::Current);
     labs.write("text", "no disk");
@@ -84,8 +84,8 @@ fn errors_are_reported_in_one_line() {
     labs.fails("lab up other", "uo2cb lab --dir other up");
 }
 
-#[test]
 #[needs(Fuse, Namespaces)]
+#[test]
 fn a_node_outside_a_lab_rejects_fault_injection() {
     let labs = Labs::of(User::Current);
     labs.mount();

@@ -9,8 +9,8 @@ use rustix::process::{Pid, Resource, Rlimit, prlimit};
 use crate::common::labs::Labs;
 use crate::common::{TestEnv, User, assert_contains_all, fails, has_terminated, ok, text, until};
 
-#[test]
 #[needs(Fuse, Namespaces)]
+#[test]
 fn a_failed_request_is_reported() {
     let labs = Labs::of(User::Current);
     labs.ok("lab --panic-at observer up --mode user");
@@ -59,8 +59,8 @@ fn a_failed_request_is_reported() {
     assert!(!labs.run("lab status").status.success());
 }
 
-#[test]
 #[needs(Fuse, Namespaces)]
+#[test]
 fn incomplete_logs_are_reported() {
     let labs = Labs::of(User::Current);
     // With SIGXFSZ ignored, a file size limit makes writes fail as a full disk does.
@@ -78,8 +78,8 @@ fn incomplete_logs_are_reported() {
     assert!(!labs.path("lab").exists());
 }
 
-#[test]
 #[needs(Fuse, Namespaces)]
+#[test]
 fn an_incomplete_node_log_is_reported() {
     let labs = Labs::of(User::Current);
     let start_with_full_log = || {

@@ -23,8 +23,8 @@ fn partition_two_nodes(labs: &Labs) {
     wait_until_n2_is_fenced(labs);
 }
 
-#[test]
 #[needs(Fuse, Namespaces)]
+#[test]
 fn the_higher_of_two_partitioned_nodes_is_fenced() {
     let labs = Labs::with_namespaces(User::Current);
     labs.up_fast("--nodes 2 --net namespaces");
@@ -76,8 +76,8 @@ fn one_node_is_killed_and_another_is_isolated() {
     assert!(!page.contains("Skipped "), "the timeline parses every log line");
 }
 
-#[test]
 #[needs(Fuse, Namespaces)]
+#[test]
 fn injected_disk_hang_fences_only_that_node() {
     let labs = Labs::of(User::Current);
     labs.up_fast("--nodes 2");
@@ -96,8 +96,8 @@ fn injected_disk_hang_fences_only_that_node() {
 }
 
 /// Each fault is healed before any node has to self-fence.
-#[test]
 #[needs(Fuse, Namespaces)]
+#[test]
 fn faults_can_be_injected_and_healed() {
     let labs = Labs::with_namespaces(User::Current);
     labs.up_fast("--nodes 2 --net namespaces --disks 2");
@@ -123,8 +123,8 @@ fn faults_can_be_injected_and_healed() {
     labs.ok("lab down");
 }
 
-#[test]
 #[needs(Fuse, Namespaces)]
+#[test]
 fn a_partial_heal_ends_a_partition_and_records_the_rest() {
     let labs = Labs::with_namespaces(User::Current);
     labs.ok("lab up --nodes 3 --mode user --net namespaces --die-with-parent");

@@ -13,8 +13,8 @@ use uo2cb::lab::Lab;
 use crate::common::labs::Labs;
 use crate::common::{AS_NOBODY, User, fails, ok, program, until};
 
-#[test]
 #[needs(Fuse, Namespaces)]
+#[test]
 fn user_files_are_not_removed() {
     let labs = Labs::of(User::Current);
     let create = |name: &str| {
@@ -93,8 +93,8 @@ fn a_service_account_reaches_only_its_data() {
     assert!(labs.path("mine/precious").exists());
 }
 
-#[test]
 #[needs(Fuse, Namespaces)]
+#[test]
 fn a_lab_that_is_slow_to_start_is_not_killed_by_another() {
     let labs = Labs::of(User::Current);
 

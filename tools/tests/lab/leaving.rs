@@ -6,8 +6,8 @@ use crate::common::{TestEnv, User, ok, text};
 
 const CLUSTER: &str = "/sys/kernel/config/cluster/c";
 
-#[test]
 #[needs(Fuse, Namespaces)]
+#[test]
 fn a_node_without_the_region_is_no_witness() {
     let labs = Labs::of(User::Current);
     labs.ok("lab up --nodes 2 --mode user");
@@ -25,8 +25,8 @@ fn a_node_without_the_region_is_no_witness() {
     assert_eq!(text(&output.stderr).matches("region R does not exist").count(), 2, "one error for each node");
 }
 
-#[test]
 #[needs(Fuse, Namespaces)]
+#[test]
 fn all_nodes_are_down_once_they_have_stopped_their_disk_heartbeats() {
     let labs = Labs::of(User::Current);
     labs.up_fast("--nodes 2");
@@ -39,8 +39,8 @@ fn all_nodes_are_down_once_they_have_stopped_their_disk_heartbeats() {
     labs.ok("lab wait down all");
 }
 
-#[test]
 #[needs(Fuse, Namespaces)]
+#[test]
 fn umount_all_removes_the_mounts_of_its_killed_lab() {
     let labs = Labs::of(User::Current);
     labs.ok("lab --dir killed up --nodes 2 --mode user");

@@ -11,8 +11,8 @@ use crate::common::labs::{Labs, O2CB_TIMEOUTS};
 use crate::common::terminal::Terminal;
 use crate::common::{User, assert_contains_all, has_terminated, kill, text, until};
 
-#[test]
 #[needs(Fuse, Namespaces)]
+#[test]
 fn labs_run_in_parallel() {
     let labs = Labs::of(User::Current);
     let start = |dir: &str| {
@@ -48,8 +48,8 @@ fn labs_run_in_parallel() {
     assert!(!labs.path("b/n2.log").exists(), "`lab up` removes the old logs");
 }
 
-#[test]
 #[needs(Fuse, Namespaces)]
+#[test]
 fn a_lab_dies_with_its_parent() {
     let labs = Labs::of(User::Current);
     for start in ["UP --die-with-parent", "out=$(UP --die-with-parent 2>&1; :)", "UP --owner $$"] {
@@ -69,8 +69,8 @@ fn a_lab_dies_with_its_parent() {
 }
 
 /// Without its directory, a lab can no longer be reached.
-#[test]
 #[needs(Fuse, Namespaces)]
+#[test]
 fn lab_stops_when_its_directory_is_removed() {
     let labs = Labs::of(User::Current);
     labs.ok("lab up --mode user --nodes 2");
@@ -86,8 +86,8 @@ fn lab_stops_when_its_directory_is_removed() {
     labs.fails("lab disk-fault 1 eio", "this lab has no disks");
 }
 
-#[test]
 #[needs(Fuse, Namespaces)]
+#[test]
 fn a_lab_heartbeats_on_the_users_disk() {
     let labs = Labs::with_namespaces(User::Current);
     labs.ok("format shared");
@@ -95,8 +95,8 @@ fn a_lab_heartbeats_on_the_users_disk() {
     assert_contains_all(&labs.ok("dump shared --once"), &["\n1     written"]);
 }
 
-#[test]
 #[needs(Fuse, Namespaces)]
+#[test]
 fn the_directory_is_private_only_while_the_lab_runs() {
     let labs = Labs::of(User::Current);
     // An interrupted `lab up` may leave `lab.json.new` behind. That file does not count as a lab.
@@ -122,8 +122,8 @@ fn the_directory_is_private_only_while_the_lab_runs() {
     assert_eq!(mode("begun"), 0o2750, "the directory's mode is {:o} instead of 2750", mode("begun"));
 }
 
-#[test]
 #[needs(Fuse, Namespaces, "/usr/bin/script")]
+#[test]
 fn slow_commands_show_progress_on_a_terminal() {
     let labs = Labs::requiring("/usr/bin/script");
     labs.ok("format shared");
@@ -139,16 +139,16 @@ fn slow_commands_show_progress_on_a_terminal() {
     }
 }
 
-#[test]
 #[needs(Fuse, Namespaces)]
+#[test]
 fn global_heartbeat_is_written_to_cluster_conf() {
     let labs = Labs::of(User::Current);
     labs.ok(&format!("lab --dir global up --nodes 1 --fast-clock {O2CB_TIMEOUTS},mode=global"));
     assert_contains_all(&labs.read("global/cluster.conf"), &["heartbeat_mode = global"]);
 }
 
-#[test]
 #[needs(Fuse, Namespaces)]
+#[test]
 fn the_parents_of_the_directory_are_created_and_remain() {
     let labs = Labs::of(User::Current);
 

@@ -61,8 +61,8 @@ fn is_cat_running(labs: &Labs) -> bool {
 }
 
 /// A command must die with its node even if the process that watches the node for it cannot act.
-#[test]
 #[needs(Fuse, Namespaces)]
+#[test]
 fn commands_are_killed_with_their_node() {
     let labs = Labs::of(User::Current);
     labs.ok("lab up --mode user --nodes 2");
@@ -116,8 +116,8 @@ fn assert_etc_default_is_a_copy(labs: &Labs) {
     assert_eq!(names(labs.ok("lab run 1 -- ls /etc/default")), outside);
 }
 
-#[test]
 #[needs(Fuse, Namespaces)]
+#[test]
 fn commands_on_a_node_share_its_state() {
     let labs = Labs::of(User::Current);
     // An ordinary user's node has an IPC namespace only if the lab runs in a user namespace, as it does with

@@ -24,8 +24,8 @@ fn link(labs: &Labs, node: u8, links: &str) {
     );
 }
 
-#[test]
 #[needs(Fuse, Namespaces)]
+#[test]
 fn rules_and_waits_ignore_numbers_and_symlink_names() {
     let labs = Labs::with_namespaces(User::Current);
     labs.ok("lab up --mode user --net namespaces");
@@ -53,8 +53,8 @@ fn rules_and_waits_ignore_numbers_and_symlink_names() {
     assert_contains_all(&result, &[r#""condition":"down 3""#, "n3 is not up"]);
 }
 
-#[test]
 #[needs(Fuse, Namespaces)]
+#[test]
 fn a_node_under_another_name_is_inconclusive() {
     let labs = Labs::with_namespaces(User::Current);
     labs.ok("lab up --nodes 2 --mode user --net namespaces");

@@ -3,8 +3,8 @@
 use crate::common::labs::Labs;
 use crate::common::{User, assert_contains_all};
 
-#[test]
 #[needs(Fuse, Namespaces)]
+#[test]
 fn network_faults_accept_groups() {
     let labs = Labs::with_namespaces(User::Current);
     labs.ok("lab up --nodes 4 --mode user --net namespaces");
@@ -29,8 +29,8 @@ fn network_faults_accept_groups() {
     assert_eq!(partitioned().len(), 6);
 }
 
-#[test]
 #[needs(Fuse, Namespaces)]
+#[test]
 fn node_commands_accept_lists_and_all() {
     let labs = Labs::of(User::Current);
     labs.up_fast("--nodes 4");
@@ -53,8 +53,8 @@ fn node_commands_accept_lists_and_all() {
     assert_eq!(states(), ["killed"; 4]);
 }
 
-#[test]
 #[needs(Fuse, Namespaces)]
+#[test]
 fn a_duration_without_a_unit_warns_once() {
     let labs = Labs::with_namespaces(User::Current);
     labs.ok("lab up --mode user --net namespaces");
@@ -71,8 +71,8 @@ fn a_duration_without_a_unit_warns_once() {
     assert_eq!(stderr, "");
 }
 
-#[test]
 #[needs(Fuse, Namespaces)]
+#[test]
 fn common_mistakes_get_a_remedy() {
     let labs = Labs::of(User::Current);
     labs.write("my-stack", "#!/bin/sh\n");

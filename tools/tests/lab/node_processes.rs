@@ -15,8 +15,8 @@ use crate::common::{
 
 /// The watcher is the process that kills the command when the node stops. The supervisor starts it from its own
 /// executable.
-#[test]
 #[needs(Fuse, Namespaces)]
+#[test]
 fn command_does_not_start_without_its_watcher() {
     let labs = Labs::of(User::Current);
     let copy = labs.path("copy");
@@ -29,8 +29,8 @@ fn command_does_not_start_without_its_watcher() {
 }
 
 /// The supervisor cannot kill the commands if it is killed itself.
-#[test]
 #[needs(Fuse, Namespaces)]
+#[test]
 fn a_sandboxed_command_does_not_outlive_the_supervisor() {
     for fallback in ["never", "force"] {
         let labs = Labs::with_namespaces(User::Current);
@@ -51,8 +51,8 @@ fn a_sandboxed_command_does_not_outlive_the_supervisor() {
 
 /// Killing a node also kills the children of its commands, even if the node is paused. A killed node or
 /// supervisor leaves only files behind, which `lab down` or the next `lab up` removes.
-#[test]
 #[needs(Fuse, Namespaces)]
+#[test]
 fn no_process_outlives_its_node_or_supervisor() {
     let labs = Labs::of(User::Current);
     for (paused, kill_supervisor) in [(false, false), (true, false), (false, true), (true, true)] {
@@ -120,8 +120,8 @@ fn starting_command_fails_if_its_node_is_killed() {
 
 /// A dead node can leave a stale mount behind, because the supervisor's unmount can time out on an overloaded
 /// host.
-#[test]
 #[needs(Fuse, Namespaces)]
+#[test]
 fn a_node_starts_on_top_of_a_stale_mount() {
     let labs = Labs::of(User::Current);
     labs.ok("lab up --mode user --nodes 1");
@@ -133,8 +133,8 @@ fn a_node_starts_on_top_of_a_stale_mount() {
     assert_eq!(labs.mounts().len(), 3);
 }
 
-#[test]
 #[needs(Fuse, Namespaces)]
+#[test]
 fn commands_accept_lists_of_nodes() {
     let labs = Labs::of(User::Current);
     labs.ok("lab up --mode user --nodes 3");
@@ -167,8 +167,8 @@ fn commands_accept_lists_of_nodes() {
 }
 
 /// A real power switch also completes a request after the requesting node has died.
-#[test]
 #[needs(Fuse, Namespaces)]
+#[test]
 fn delayed_kill_outlives_the_requesting_node() {
     let labs = Labs::of(User::Current);
     labs.ok("lab up --nodes 3 --mode user");

@@ -4,8 +4,8 @@
 use crate::common::labs::Labs;
 use crate::common::{User, assert_contains_all, ok, until};
 
-#[test]
 #[needs(Fuse, Namespaces)]
+#[test]
 fn paused_observer_reports_a_gap_and_resumes_checking() {
     let labs = Labs::of(User::Current);
     ok(labs.command("lab up --nodes 2 --mode user").env("UO2CB_CONSUMER_TIMEOUT", "20s"));

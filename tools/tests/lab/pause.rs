@@ -8,8 +8,8 @@ use uo2cb_test_support::poll::until_some;
 use crate::common::labs::Labs;
 use crate::common::{PYTHON, User, require_file, until};
 
-#[test]
 #[needs(Fuse, Namespaces)]
+#[test]
 fn pausing_a_node_pauses_its_commands() {
     let labs = Labs::of(User::Current);
     labs.ok("lab up --mode user --nodes 2");

@@ -35,8 +35,8 @@ fn assert_start_result_is_accurate(labs: &Labs, start: &str, query: &str, stop: 
     }
 }
 
-#[test]
 #[needs(Fuse, Namespaces)]
+#[test]
 fn mount_succeeds_only_with_enough_descriptors() {
     let labs = Labs::of(User::Current);
     let port = reserve();
@@ -65,8 +65,8 @@ fn run_without_descriptors_does_not_blame_the_host(user: User) {
 }
 for_each_user!(run_without_descriptors_does_not_blame_the_host, needs(Fuse, Namespaces));
 
-#[test]
 #[needs(Fuse, Namespaces)]
+#[test]
 fn run_without_memory_for_namespaces_does_not_blame_the_host() {
     let labs = Labs::with_namespaces(User::Current);
     let mut run = labs.command("run -- true");

@@ -62,8 +62,8 @@ fn daemons_are_found_by_later_commands(user: User) {
 }
 for_each_user!(daemons_are_found_by_later_commands, needs(Fuse, Namespaces));
 
-#[test]
 #[needs(Fuse, Namespaces)]
+#[test]
 fn node_names_resolve_to_their_addresses() {
     let labs = Labs::of(User::Current);
     labs.ok("lab up --mode user --nodes 2");
@@ -75,8 +75,8 @@ fn node_names_resolve_to_their_addresses() {
 }
 
 /// The first `--shared-namespaces` command starts a process that lives as long as the node.
-#[test]
 #[needs(Fuse, Namespaces)]
+#[test]
 fn background_processes_release_the_descriptors_of_the_caller() {
     let labs = Labs::of(User::Current);
     for command in [

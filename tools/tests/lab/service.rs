@@ -28,8 +28,8 @@ fn the_service_has_a_host_of_its_own(user: User) {
     assert!(!labs.path("lab").exists());
 }
 
-#[test]
 #[needs(Fuse, Namespaces)]
+#[test]
 fn only_network_faults_accept_the_name_of_the_service() {
     let labs = Labs::with_namespaces(User::Current);
     start_lab(&labs, "exec sleep infinity");
@@ -46,8 +46,8 @@ fn only_network_faults_accept_the_name_of_the_service() {
     labs.expect_error("lab kill service", 2, "the service is not a node");
 }
 
-#[test]
 #[needs(Fuse, Namespaces)]
+#[test]
 fn the_exit_of_the_service_is_inconclusive() {
     let labs = Labs::with_namespaces(User::Current);
     let service = "echo no such database; exit 7";

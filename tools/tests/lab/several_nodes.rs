@@ -23,8 +23,8 @@ fn start(labs: &Labs, options: &str, script: &str) -> Child {
     child
 }
 
-#[test]
 #[needs(Fuse, Namespaces)]
+#[test]
 fn a_closed_pipe_ends_the_commands() {
     let labs = two_nodes();
     for options in ["", "--shared-namespaces", "--no-sandbox"] {
@@ -34,8 +34,8 @@ fn a_closed_pipe_ends_the_commands() {
     }
 }
 
-#[test]
 #[needs(Fuse, Namespaces)]
+#[test]
 fn the_commands_can_handle_a_signal() {
     let labs = two_nodes();
     let script = "trap 'sleep 0.1; echo cleaned up; exit 7' TERM INT HUP; ready; while :; do sleep 0.1; done";
@@ -52,8 +52,8 @@ fn the_commands_can_handle_a_signal() {
     }
 }
 
-#[test]
 #[needs(Fuse, Namespaces)]
+#[test]
 fn a_signal_ends_the_run_although_a_background_process_holds_the_output() {
     let labs = two_nodes();
     let mut run = start(&labs, "--shared-namespaces", "sleep 1000 & ready; wait");

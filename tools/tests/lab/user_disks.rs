@@ -145,8 +145,8 @@ fn two_clusters() -> (String, String) {
 }
 
 /// A second cluster must not write to the slot of a healthy node, because the healthy node would self-fence.
-#[test]
 #[needs(Fuse, Namespaces)]
+#[test]
 fn second_cluster_on_a_disk_is_rejected() {
     let labs = Labs::of(User::Current);
     labs.ok("format disk");
@@ -182,8 +182,8 @@ fn second_cluster_on_a_disk_is_rejected() {
     }
 }
 
-#[test]
 #[needs(Fuse, Namespaces)]
+#[test]
 fn one_of_two_nodes_that_start_in_the_same_slot_is_refused() {
     let labs = Labs::of(User::Current);
     let (nodes, others) = two_clusters();
@@ -210,8 +210,8 @@ fn one_of_two_nodes_that_start_in_the_same_slot_is_refused() {
 }
 
 /// Simulates two CI jobs that use the same disk file.
-#[test]
 #[needs(Fuse, Namespaces)]
+#[test]
 fn second_lab_on_a_disk_is_rejected() {
     let labs = Labs::of(User::Current);
     labs.ok("format disk");
@@ -230,8 +230,8 @@ fn second_lab_on_a_disk_is_rejected() {
     labs.ok(&format!("lab --dir two up --nodes 1 --disk disk {O2CB_TIMEOUTS}"));
 }
 
-#[test]
 #[needs(Fuse, Namespaces)]
+#[test]
 fn the_timeline_does_not_overwrite_a_disk_of_the_lab() {
     let labs = Labs::of(User::Current);
     labs.ok("format disk");

@@ -5,8 +5,8 @@ use std::{fs, io};
 use crate::common::small_pipe::{CALLS, small_pipe};
 use crate::common::{Daemon, TestEnv};
 
-#[test]
 #[needs(Fuse)]
+#[test]
 fn mount_stops_despite_a_blocked_log_and_counts_the_dropped_lines() {
     let env = TestEnv::mountable();
     let (reader, writer) = small_pipe();

@@ -13,8 +13,8 @@ use uo2cb::{CallFault, Node};
 use crate::common::labs::Labs;
 use crate::common::{TestEnv, User, assert_contains_all, expect_exit, processes, require_fuse, until};
 
-#[test]
 #[needs(Fuse)]
+#[test]
 fn the_nth_matching_call_fails_and_changes_nothing() {
     let options = "--log log --log-format json --call-fault mkdir:node/*=ENOMEM@2 --call-fault rmdir:x=EIO";
     let env = TestEnv::mountable();
@@ -45,8 +45,8 @@ fn the_nth_matching_call_fails_and_changes_nothing() {
     assert_eq!(first.facts.errno.as_deref(), Some("ENOMEM"));
 }
 
-#[test]
 #[needs(Fuse)]
+#[test]
 fn a_hung_call_ends_with_a_signal_or_with_its_rule() {
     let env = TestEnv::mountable();
     env.mount();
@@ -80,8 +80,8 @@ fn a_hung_call_ends_with_a_signal_or_with_its_rule() {
     assert!(!mkdir.wait().unwrap().success());
 }
 
-#[test]
 #[needs(Fuse, Namespaces)]
+#[test]
 fn bad_rules_are_rejected_and_unused_ones_are_reported() {
     let labs = Labs::with_namespaces(User::Current);
     labs.expect_error("run --call-fault mkdir:*=EWHAT -- true", 2, "unknown effect `EWHAT`");
@@ -111,8 +111,8 @@ fn bad_rules_are_rejected_and_unused_ones_are_reported() {
     labs.fails(&format!("lab call-fault 1 {}", too_many.join(" ")), "at most 64 call faults");
 }
 
-#[test]
 #[needs(Fuse)]
+#[test]
 fn the_library_injects_faults_into_its_mount() {
     require_fuse();
     let dir = tempfile::tempdir().unwrap();
@@ -126,8 +126,8 @@ fn the_library_injects_faults_into_its_mount() {
     mkdir().unwrap();
 }
 
-#[test]
 #[needs(Fuse)]
+#[test]
 fn one_command_adds_all_of_its_long_rules_or_none() {
     let env = TestEnv::mountable();
     env.mount();
@@ -143,8 +143,8 @@ fn one_command_adds_all_of_its_long_rules_or_none() {
     assert_eq!(rule_count(), 64);
 }
 
-#[test]
 #[needs(Fuse)]
+#[test]
 fn an_open_range_fails_all_later_calls() {
     let env = TestEnv::mountable();
     env.ok("mount config --call-fault write:heartbeat_mode=EIO@2..");
@@ -155,8 +155,8 @@ fn an_open_range_fails_all_later_calls() {
     write().expect_err("the third call must fail");
 }
 
-#[test]
 #[needs(Fuse)]
+#[test]
 fn a_snapshot_escapes_the_names_in_entries_and_calls() {
     let env = TestEnv::mountable();
     env.ok("mount config --heartbeat-mode user --call-fault rmdir:x=EIO");

@@ -31,8 +31,8 @@ fn unprivileged_mount_returns_when_its_region_is_steady() {
     env.ok("umount config");
 }
 
-#[test]
 #[needs(Fuse)]
+#[test]
 fn failed_setup_leaves_nothing_mounted() {
     let env = TestEnv::mountable();
     env.write("bad.conf", "cluster:\n\tname = c\n\nnode:\n\tcluster = c\n");
@@ -68,8 +68,8 @@ fn failed_setup_leaves_nothing_mounted() {
 }
 
 /// `mount` is killed while it waits for the region to be steady.
-#[test]
 #[needs(Fuse)]
+#[test]
 fn aborted_start_leaves_nothing_mounted() {
     let env = TestEnv::mountable();
     env.ok("format shared");
@@ -83,8 +83,8 @@ fn aborted_start_leaves_nothing_mounted() {
     until("the tree is unmounted", || env.mounts().is_empty());
 }
 
-#[test]
 #[needs(Fuse)]
+#[test]
 fn node_exits_with_its_parent() {
     let env = TestEnv::mountable();
     for how in ["", "--foreground &"] {
@@ -208,8 +208,8 @@ fn cluster_conf_is_parsed_as_by_ocfs2_tools() {
 
 /// The test passes cluster.conf through a pipe, which can be read only once. The content must still reach
 /// both the daemon and the sandbox's /etc.
-#[test]
 #[needs(Fuse)]
+#[test]
 fn warns_about_a_file_that_ocfs2_tools_would_reject() {
     let env = TestEnv::mountable();
     let region = "77D95EF51C0149D2823674FCC162CF8B";
@@ -282,8 +282,8 @@ fn local_node_is_chosen_as_by_ocfs2_tools() {
     }
 }
 
-#[test]
 #[needs(Fuse)]
+#[test]
 fn global_regions_start_in_the_order_of_the_cluster_conf() {
     let env = TestEnv::mountable();
     let [first, second, unlisted] = ["2", "1", "3"].map(|digit| digit.repeat(32));

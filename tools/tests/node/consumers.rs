@@ -17,8 +17,8 @@ use crate::common::{
 
 /// The consumers must have printed an event by the time `link` or `unlink` returns. The test therefore reads
 /// their output without polling.
-#[test]
 #[needs(Fuse)]
+#[test]
 fn consumers_print_each_event_once_before_the_call_returns() {
     let env = TestEnv::mounted("");
     let watch = env.subscribe("watch --json");
@@ -48,8 +48,8 @@ fn consumers_print_each_event_once_before_the_call_returns() {
     }
 }
 
-#[test]
 #[needs(Fuse)]
+#[test]
 fn hold_pins_the_region_until_it_exits_or_is_killed() {
     let env = TestEnv::mounted("");
     env.link("n1");
@@ -77,8 +77,8 @@ fn hold_pins_the_region_until_it_exits_or_is_killed() {
     env.fails("hold R", 1, "hold R: no such region (ENOENT)");
 }
 
-#[test]
 #[needs(Fuse)]
+#[test]
 fn stopped_watcher_delays_one_event_and_is_evicted() {
     let env = TestEnv::mounted("--consumer-timeout 20s");
     let mut stopped = env.subscribe("watch --json");
@@ -108,8 +108,8 @@ fn stopped_watcher_delays_one_event_and_is_evicted() {
     assert_eq!(last.what.as_deref(), Some("expelled"));
 }
 
-#[test]
 #[needs(Fuse)]
+#[test]
 fn a_wrong_acknowledgement_is_reported_with_both_numbers() {
     let env = TestEnv::mounted("--consumer-timeout 5s");
     let mut client = env.client();
@@ -138,8 +138,8 @@ fn a_wrong_acknowledgement_is_reported_with_both_numbers() {
     until("the eviction is logged", || env.log(env.pid()).contains(&message));
 }
 
-#[test]
 #[needs(Fuse)]
+#[test]
 fn invalid_requests_do_not_disturb_the_node() {
     let env = TestEnv::mountable();
     env.mount();
@@ -190,8 +190,8 @@ fn invalid_requests_do_not_disturb_the_node() {
     env.ok("umount config");
 }
 
-#[test]
 #[needs(Fuse)]
+#[test]
 fn nohup_keeps_a_hold() {
     let env = TestEnv::mounted("");
     let mut shell = env.shell("trap '' HUP; exec \"$0\" hold R");
@@ -226,8 +226,8 @@ fn spawn_silent_client(env: &TestEnv, lines: &[&str]) -> Child {
     client
 }
 
-#[test]
 #[needs(Fuse)]
+#[test]
 fn ephemeral_links_are_removed_with_their_client() {
     let env = TestEnv::mounted("");
     let hold = env.subscribe("hold R --json");
@@ -269,8 +269,8 @@ fn ephemeral_links_are_removed_with_their_client() {
     }
 }
 
-#[test]
 #[needs(Fuse)]
+#[test]
 fn tie_accepts_only_valid_link_paths() {
     let env = TestEnv::mountable();
     env.mount();
@@ -326,8 +326,8 @@ fn tie_accepts_only_valid_link_paths() {
     until("n1 is down", || fs::symlink_metadata(env.at("cluster/c/heartbeat/R/n1")).is_err());
 }
 
-#[test]
 #[needs(Fuse)]
+#[test]
 fn a_client_stays_usable_at_its_limit_of_tied_links() {
     let env = TestEnv::mounted("");
     // The links of another client do not count towards the limit.
@@ -351,8 +351,8 @@ fn a_client_stays_usable_at_its_limit_of_tied_links() {
     assert_eq!(ask_for("tie", 1024)["linked"], false);
 }
 
-#[test]
 #[needs(Fuse)]
+#[test]
 fn tie_is_refused_with_the_disk_heartbeat() {
     let env = TestEnv::mountable();
     env.ok("mount config");
@@ -366,8 +366,8 @@ fn tie_is_refused_with_the_disk_heartbeat() {
     }
 }
 
-#[test]
 #[needs(Fuse)]
+#[test]
 fn requests_are_carried_out_after_the_client_has_closed() {
     let env = TestEnv::mounted("");
     let daemon = env.pid();
@@ -394,8 +394,8 @@ fn requests_are_carried_out_after_the_client_has_closed() {
     }
 }
 
-#[test]
 #[needs(Fuse)]
+#[test]
 fn a_request_is_carried_out_although_many_clients_follow() {
     let env = TestEnv::mounted("");
     let daemon = env.pid();

@@ -22,8 +22,8 @@ fn trigger_fence(env: &TestEnv, pid: i32) {
     crate::common::wait_for_termination(pid);
 }
 
-#[test]
 #[needs(Fuse)]
+#[test]
 fn each_tree_and_each_path_in_it_leads_to_the_reason() {
     let env = TestEnv::mountable();
     env.create_dirs(&["sys"]);
@@ -40,8 +40,8 @@ fn each_tree_and_each_path_in_it_leads_to_the_reason() {
     }
 }
 
-#[test]
 #[needs(Fuse)]
+#[test]
 fn a_mount_that_the_fence_could_not_detach_leads_to_the_reason() {
     let env = TestEnv::mountable();
     let pid = mount_with_failpoint(&env, "");
@@ -61,8 +61,8 @@ fn a_mount_that_the_fence_could_not_detach_leads_to_the_reason() {
     assert!(!env.has_mounts());
 }
 
-#[test]
 #[needs(Fuse)]
+#[test]
 fn a_kill_is_not_attributed_to_an_earlier_fence() {
     let env = TestEnv::mountable();
     env.create_dirs(&["sys"]);
@@ -82,8 +82,8 @@ fn a_kill_is_not_attributed_to_an_earlier_fence() {
     }
 }
 
-#[test]
 #[needs(Fuse)]
+#[test]
 fn the_kill_of_a_node_that_reuses_a_path_for_another_tree_is_no_fence() {
     let env = TestEnv::mountable();
     env.create_dirs(&["sys", "second"]);
@@ -100,8 +100,8 @@ fn the_kill_of_a_node_that_reuses_a_path_for_another_tree_is_no_fence() {
     }
 }
 
-#[test]
 #[needs(Fuse)]
+#[test]
 fn a_kill_during_the_next_start_is_no_fence() {
     let env = TestEnv::mountable();
     let pid = mount_with_failpoint(&env, "");
@@ -118,8 +118,8 @@ fn a_kill_during_the_next_start_is_no_fence() {
     assert_contains_all(&daemon.env.ok("umount config"), &["left by a killed daemon"]);
 }
 
-#[test]
 #[needs(Fuse, Namespaces)]
+#[test]
 fn the_mount_point_of_a_lab_node_leads_to_the_reason() {
     let labs = Labs::of(User::Current);
     labs.up_fast("--nodes 2");
@@ -134,8 +134,8 @@ fn the_mount_point_of_a_lab_node_leads_to_the_reason() {
 }
 
 /// Across a PID namespace, the kernel does not tell a client the daemon's PID.
-#[test]
 #[needs(Fuse, Namespaces)]
+#[test]
 fn a_client_in_another_pid_namespace_finds_the_reason() {
     let labs = Labs::with_namespaces(User::Current);
     let pid = mount_with_failpoint(&labs, "");
@@ -149,8 +149,8 @@ fn a_client_in_another_pid_namespace_finds_the_reason() {
     assert_contains_all(&text(&watch.wait_with_output().unwrap().stderr), &["the node was fenced: ", REASON]);
 }
 
-#[test]
 #[needs(Fuse)]
+#[test]
 fn a_healthy_node_is_not_blamed_for_another_record() {
     let env = TestEnv::mountable();
     env.create_dirs(&["other"]);

@@ -28,8 +28,8 @@ fn total_messages(log: &str, part: &str) -> usize {
     total
 }
 
-#[test]
 #[needs(Fuse)]
+#[test]
 fn retries_of_ln_are_explained_once() {
     let log = log_of(|env| {
         env.link("n2");
@@ -46,8 +46,8 @@ fn retries_of_ln_are_explained_once() {
     assert!(log.lines().count() < 20, "{log}");
 }
 
-#[test]
 #[needs(Fuse)]
+#[test]
 fn varying_calls_are_limited_and_no_event_is_lost() {
     let log = log_of(|env| {
         for call in 0..CALLS {
@@ -69,8 +69,8 @@ fn varying_calls_are_limited_and_no_event_is_lost() {
     }
 }
 
-#[test]
 #[needs(Fuse)]
+#[test]
 fn a_trace_has_every_rejected_call() {
     let env = TestEnv::mountable();
     env.ok("mount config --heartbeat-mode user --log log --trace");
@@ -92,8 +92,8 @@ fn a_trace_has_every_rejected_call() {
     }
 }
 
-#[test]
 #[needs(Fuse)]
+#[test]
 fn text_log_limits_the_events_of_each_node() {
     let env = TestEnv::mountable();
     env.ok("mount config --heartbeat-mode user --log log");
@@ -114,8 +114,8 @@ fn text_log_limits_the_events_of_each_node() {
     assert!(!log.contains("DEBUG"), "{log}");
 }
 
-#[test]
 #[needs(Fuse)]
+#[test]
 fn text_log_has_an_event_once_unless_the_mask_denies_it() {
     let env = TestEnv::mountable();
     fs::create_dir_all(env.path("sys")).unwrap();

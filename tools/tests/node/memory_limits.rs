@@ -43,8 +43,8 @@ fn check_command_under_limits(step_kib: usize, count: usize) {
     }
 }
 
-#[test]
 #[needs(Fuse)]
+#[test]
 fn mount_succeeds_only_with_enough_memory() {
     let env = TestEnv::mountable();
     let mut served = 0;

@@ -151,8 +151,8 @@ fn mounts_on_a_read_only_file_system() {
 
 /// Once the user's inotify instances are used up, `mount` cannot watch the symlinks in the mount point's
 /// path. It then detects a change by comparing the symlinks before and after it resolves the path.
-#[test]
 #[needs(Fuse, Namespaces)]
+#[test]
 fn a_link_is_followed_without_inotify() {
     crate::common::Need::Namespaces.require();
     let env = TestEnv::mountable();
@@ -263,8 +263,8 @@ fn stopping_node_unmounts_only_its_own_mount() {
     unmount(deep.join("config"), UnmountFlags::DETACH).unwrap();
 }
 
-#[test]
 #[needs(Fuse)]
+#[test]
 fn paths_and_the_current_directory_choose_the_node() {
     let env = TestEnv::mounted("");
     let pid = env.pid();
@@ -296,8 +296,8 @@ fn paths_and_the_current_directory_choose_the_node() {
 
 /// A mount on a shell's current directory does not change `.`, which still refers to the directory
 /// underneath. Commands must therefore turn `.` into a path and look that path up again.
-#[test]
 #[needs(Fuse)]
+#[test]
 fn mounts_on_the_current_directory() {
     let env = TestEnv::mountable();
     for path in [".", "./", "/proc/self/cwd", "../config/."] {
@@ -332,8 +332,8 @@ fn mounts_on_the_current_directory() {
 }
 
 /// Different names must stay distinct even if their lossy UTF-8 forms are equal.
-#[test]
 #[needs(Fuse)]
+#[test]
 fn mount_points_may_have_any_name() {
     let env = TestEnv::mountable();
     let names: [&[u8]; 10] = [
@@ -378,8 +378,8 @@ fn mount_points_may_have_any_name() {
     assert!(env.mounts().is_empty(), "still mounted: {:?}", env.mounts());
 }
 
-#[test]
 #[needs(Fuse)]
+#[test]
 fn umount_accepts_several_directories_and_all() {
     let env = TestEnv::mountable();
     let below = || env.mounts().len();
@@ -402,8 +402,8 @@ fn umount_accepts_several_directories_and_all() {
     );
 }
 
-#[test]
 #[needs(Fuse)]
+#[test]
 fn umount_all_removes_the_mounts_of_a_node_that_has_just_been_killed() {
     let env = TestEnv::mountable();
     env.create_dirs(&["sys", "debug"]);
@@ -422,8 +422,8 @@ fn umount_all_removes_the_mounts_of_a_node_that_has_just_been_killed() {
     }
 }
 
-#[test]
 #[needs(Fuse)]
+#[test]
 fn umount_all_fails_if_a_node_has_lost_its_socket() {
     let env = TestEnv::mounted("");
     let pid = env.pid();
@@ -438,8 +438,8 @@ fn umount_all_fails_if_a_node_has_lost_its_socket() {
     kill_and_wait(pid, libc::SIGTERM);
 }
 
-#[test]
 #[needs(Fuse)]
+#[test]
 fn every_command_reports_a_stale_mount() {
     let env = TestEnv::mounted("");
     let pid = env.pid();
@@ -468,8 +468,8 @@ fn every_command_reports_a_stale_mount() {
 }
 
 /// A second signal makes the daemon exit immediately, but the daemon must still unmount.
-#[test]
 #[needs(Fuse)]
+#[test]
 fn second_signal_still_unmounts() {
     let env = TestEnv::mountable();
     for _ in 0..20 {

@@ -261,8 +261,8 @@ fn wait_and_finish_propagate_a_callback_panic() {
     assert_eq!(catch_panic(|| drop(watch)), None);
 }
 
-#[test]
 #[needs(Fuse)]
+#[test]
 fn the_mount_shows_a_change_when_the_method_returns() {
     let env = TestEnv::mountable();
     let node = start_node_with(Node::builder().mount(&env.mount));
@@ -288,8 +288,8 @@ fn the_mount_shows_a_change_when_the_method_returns() {
 }
 
 /// The hung call locks the directory, so the kernel cannot drop the symlink's name from its cache.
-#[test]
 #[needs(Fuse)]
+#[test]
 fn a_removed_link_is_gone_although_a_call_hangs_in_its_directory() {
     let env = TestEnv::mountable();
     let node =
@@ -349,8 +349,8 @@ fn a_core_dump_in_the_shadow_prevents_no_change() {
     assert!(nodes.join("core/num").exists());
 }
 
-#[test]
 #[needs(Fuse)]
+#[test]
 fn two_mounts_of_one_tree_stay_coherent() {
     require_fuse();
     let temp_dir = tempfile::tempdir().unwrap();

@@ -177,8 +177,8 @@ fn failure_status(command: &str) -> i32 {
     i32::from(command != "metrics")
 }
 
-#[test]
 #[needs(Fuse)]
+#[test]
 fn requests_to_a_paused_node_fail_without_effect_and_work_after_it_resumes() {
     check_requests(|cell, command| {
         cell.pause();
@@ -200,8 +200,8 @@ fn requests_to_a_paused_node_fail_without_effect_and_work_after_it_resumes() {
     });
 }
 
-#[test]
 #[needs(Fuse)]
+#[test]
 fn requests_work_after_a_reset() {
     check_requests(|cell, command| {
         cell.env.ok("reset");
@@ -209,8 +209,8 @@ fn requests_work_after_a_reset() {
     });
 }
 
-#[test]
 #[needs(Fuse)]
+#[test]
 fn requests_to_a_killed_node_give_advice_that_removes_all_its_mounts() {
     check_cells(&REQUESTS.map(|row| row.0), "--sysfs job/s --debugfs job/g", |cell, command| {
         kill_and_wait(cell.pid, libc::SIGKILL);
@@ -228,8 +228,8 @@ fn requests_to_a_killed_node_give_advice_that_removes_all_its_mounts() {
     });
 }
 
-#[test]
 #[needs(Fuse)]
+#[test]
 fn each_tree_of_a_killed_node_can_be_unmounted() {
     check_cells(
         &["another node", "moved", "parallel", "restarted"],
@@ -266,8 +266,8 @@ fn each_tree_of_a_killed_node_can_be_unmounted() {
     );
 }
 
-#[test]
 #[needs(Fuse)]
+#[test]
 fn requests_to_a_moved_node_leave_the_node_at_its_old_path_alone() {
     check_requests(|cell, command| {
         cell.move_away();
@@ -286,8 +286,8 @@ fn requests_to_a_moved_node_leave_the_node_at_its_old_path_alone() {
     });
 }
 
-#[test]
 #[needs(Fuse)]
+#[test]
 fn requests_name_a_node_in_another_runtime_directory() {
     check_requests(|cell, command| {
         let other = TestEnv::new();
@@ -307,8 +307,8 @@ fn requests_name_a_node_in_another_runtime_directory() {
     });
 }
 
-#[test]
 #[needs(Fuse)]
+#[test]
 fn followers_of_a_paused_node_end_on_sigterm() {
     check_followers(|cell, command| {
         let mut child = cell.follow(command);
@@ -326,8 +326,8 @@ fn followers_of_a_paused_node_end_on_sigterm() {
     });
 }
 
-#[test]
 #[needs(Fuse)]
+#[test]
 fn followers_outlast_a_pause() {
     check_followers(|cell, command| {
         let child = cell.follow(command);
@@ -336,8 +336,8 @@ fn followers_outlast_a_pause() {
     });
 }
 
-#[test]
 #[needs(Fuse)]
+#[test]
 fn followers_outlast_a_reset_unless_it_removes_their_subject() {
     check_followers(|cell, command| {
         let child = cell.follow(command);
@@ -359,8 +359,8 @@ fn followers_outlast_a_reset_unless_it_removes_their_subject() {
     });
 }
 
-#[test]
 #[needs(Fuse)]
+#[test]
 fn wait_down_does_not_take_a_reset_for_a_death() {
     check_cells(
         &["wait down n2", "wait down n2 R", "wait down all", "wait event down"],
@@ -386,8 +386,8 @@ fn wait_down_does_not_take_a_reset_for_a_death() {
     });
 }
 
-#[test]
 #[needs(Fuse)]
+#[test]
 fn followers_report_a_killed_node() {
     check_followers(|cell, command| {
         let child = cell.follow(command);
@@ -401,8 +401,8 @@ fn followers_report_a_killed_node() {
     });
 }
 
-#[test]
 #[needs(Fuse)]
+#[test]
 fn followers_stay_with_a_moved_node() {
     check_followers(|cell, command| {
         let child = cell.follow(command);
@@ -411,8 +411,8 @@ fn followers_stay_with_a_moved_node() {
     });
 }
 
-#[test]
 #[needs(Fuse, "/usr/bin/script")]
+#[test]
 fn top_shows_each_state_and_ends_on_sigterm() {
     require_file("/usr/bin/script");
 
@@ -450,8 +450,8 @@ fn top_shows_each_state_and_ends_on_sigterm() {
     });
 }
 
-#[test]
 #[needs(Fuse)]
+#[test]
 fn a_region_start_outlasts_a_pause_and_reports_a_kill() {
     check_cells(&["resumed", "killed"], "--set dead_threshold=200", |cell, state| {
         let output = File::create(cell.env.path("output")).unwrap();
@@ -468,8 +468,8 @@ fn a_region_start_outlasts_a_pause_and_reports_a_kill() {
     });
 }
 
-#[test]
 #[needs(Fuse)]
+#[test]
 fn a_node_without_peers_is_connected_to_all_and_has_no_quorum_hold() {
     let env = TestEnv::mountable();
     env.ok(&format!("mount config --nodes n1=127.0.0.1:{} --local n1", reserve()));
@@ -479,8 +479,8 @@ fn a_node_without_peers_is_connected_to_all_and_has_no_quorum_hold() {
     assert!(!env.ok("metrics").contains("quorum_hold"));
 }
 
-#[test]
 #[needs(Fuse, Namespaces)]
+#[test]
 fn a_lab_and_a_second_region_spare_the_slot_of_a_paused_node() {
     let labs = Labs::of(User::Current);
     let cell = Cell::new("--set dead_threshold=200");
@@ -502,8 +502,8 @@ fn a_lab_and_a_second_region_spare_the_slot_of_a_paused_node() {
     });
 }
 
-#[test]
 #[needs(Fuse)]
+#[test]
 fn commands_do_not_wait_for_an_unrelated_mount_that_hangs() {
     check_cells(&["paused"], "--sysfs job/s", |hung, _| {
         let env = TestEnv::new();
@@ -546,8 +546,8 @@ fn only_a_wait_for_a_death_outlasts_the_dead_time() {
     labs.fails("lab wait down n1 --timeout 9s", "timed out after 9s");
 }
 
-#[test]
 #[needs(Fuse, Namespaces)]
+#[test]
 fn advice_about_a_lab_works_in_any_directory() {
     let labs = Labs::of(User::Current);
     labs.ok("lab up --nodes 1 --mode user");

@@ -132,8 +132,8 @@ fn mount_all_trees() -> TestEnv {
     env
 }
 
-#[test]
 #[needs(Fuse)]
+#[test]
 fn files_of_the_three_trees() {
     let env = mount_all_trees();
     assert_eq!(env.read("debug/o2hb/livenodes"), "2 \n");
@@ -148,8 +148,8 @@ fn files_of_the_three_trees() {
     }
 }
 
-#[test]
 #[needs(Fuse)]
+#[test]
 fn attribute_that_is_truncated_while_it_is_open() {
     let env = mount_all_trees();
     let path = env.at("cluster/c/reconnect_delay_ms");
@@ -162,8 +162,8 @@ fn attribute_that_is_truncated_while_it_is_open() {
     }
 }
 
-#[test]
 #[needs(Fuse)]
+#[test]
 fn attribute_beside_a_writer() {
     let env = mount_all_trees();
     let path = env.at("cluster/c/reconnect_delay_ms");

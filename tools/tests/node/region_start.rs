@@ -28,8 +28,8 @@ fn has_region_in(status: &Status, phase: RegionPhase) -> bool {
     status.regions.iter().any(|region| region.phase.as_ref() == Some(&phase))
 }
 
-#[test]
 #[needs(Fuse)]
+#[test]
 fn start_shows_progress_and_returns_when_steady() {
     let env = mount_node(8);
     let mut start = env.command("region start R shared");
@@ -55,8 +55,8 @@ fn start_shows_progress_and_returns_when_steady() {
     assert_eq!(env.status().regions, []);
 }
 
-#[test]
 #[needs(Fuse)]
+#[test]
 fn a_rejected_name_is_not_mistaken_for_an_existing_region() {
     let env = mount_node(1);
     env.write("config/cluster/c/heartbeat/mode", "global");
@@ -67,8 +67,8 @@ fn a_rejected_name_is_not_mistaken_for_an_existing_region() {
 }
 
 /// stat(2) shows an attribute as a regular file of 4096 bytes, which would be large enough for this region.
-#[test]
 #[needs(Fuse)]
+#[test]
 fn an_attribute_is_not_a_disk() {
     let env = mount_node(1);
     let region = env.path("config/cluster/c/heartbeat/R");
@@ -86,8 +86,8 @@ fn an_attribute_is_not_a_disk() {
 
 /// Two regions of one node must not use the same slots. They would overwrite each other until the node
 /// self-fences. The overlap must be detected even if the regions use different names for the file.
-#[test]
 #[needs(Fuse)]
+#[test]
 fn overlapping_regions_are_rejected() {
     const S_OVERLAPS_R: &str = "uo2cb: region S: the slots overlap another region on this node: R";
     const REMEDY: &str = "use another file, or enlarge this one and use `uo2cb region start --start-block`";
@@ -166,8 +166,8 @@ fn region_named_after_a_uuid_starts_only_on_that_volume() {
     env.ok("region start R theirs");
 }
 
-#[test]
 #[needs(Fuse)]
+#[test]
 fn errors_are_explained() {
     let env = mount_node(9);
     let why = "its number is 9, but the slots are 0 to 8 (EINVAL); use a lower node number";

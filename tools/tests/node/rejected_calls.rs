@@ -9,8 +9,8 @@ use crate::common::processes::exhaust_descriptors;
 use crate::common::{TestEnv, assert_contains_all, until};
 
 /// Editors call fsync(2) when they save.
-#[test]
 #[needs(Fuse)]
+#[test]
 fn status_explains_a_rejected_fsync() {
     let env = TestEnv::mounted("");
 
@@ -23,8 +23,8 @@ fn status_explains_a_rejected_fsync() {
     }
 }
 
-#[test]
 #[needs(Fuse)]
+#[test]
 fn extreme_timestamps_are_stored() {
     let env = TestEnv::mounted("");
     let path = env.at("cluster/c/idle_timeout_ms");
@@ -38,8 +38,8 @@ fn extreme_timestamps_are_stored() {
     }
 }
 
-#[test]
 #[needs(Fuse)]
+#[test]
 fn a_daemon_without_descriptors_says_so() {
     let env = TestEnv::mountable();
     env.ok("mount config --log log");

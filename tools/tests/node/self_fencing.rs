@@ -84,8 +84,8 @@ fn trigger_fuse_panic(daemon: &Daemon) {
 
 /// The log or stderr is a full FIFO, so writes to it block. The hardest case is logging to the blocked
 /// stderr. The log thread then blocks while it holds the standard library's stderr lock.
-#[test]
 #[needs(Fuse)]
+#[test]
 fn full_log_or_stderr_does_not_delay_a_fence() {
     require_fuse();
     let dir = tempfile::tempdir().unwrap();
@@ -185,8 +185,8 @@ fn hung_directory_in_path_does_not_delay_a_fence() {
 }
 
 /// Renaming a parent directory moves the mount, so it must be unmounted at its new path.
-#[test]
 #[needs(Fuse)]
+#[test]
 fn a_fence_unmounts_a_mount_that_has_moved() {
     let env = TestEnv::mountable();
     let deep = env.path("deep");
@@ -208,8 +208,8 @@ fn a_fence_unmounts_a_mount_that_has_moved() {
     until("unmounted", || !mountpoint::ours(&after));
 }
 
-#[test]
 #[needs(Fuse)]
+#[test]
 fn panic_in_any_thread_fences_the_node() {
     require_fuse();
     for (failpoint, thread) in [
@@ -257,8 +257,8 @@ fn fence_in_child(test: &str, body: fn(&Path), reason: &str) {
     assert_unmounted(&env.mount, &stderr);
 }
 
-#[test]
 #[needs(Fuse)]
+#[test]
 fn a_fence_unmounts_when_memory_is_exhausted() {
     let body = |dir: &Path| {
         uo2cb_node::dedicate_process();
@@ -276,8 +276,8 @@ fn a_fence_unmounts_when_memory_is_exhausted() {
 
 /// Reading /proc/self/mountinfo can be slow on an overloaded host. The test mounts a FIFO over the daemon's
 /// mountinfo, so that reading it blocks forever.
-#[test]
 #[needs(Fuse, Namespaces)]
+#[test]
 fn a_fence_unmounts_when_the_mount_table_hangs() {
     let env = TestEnv::mountable();
     require_namespaces(User::Current);
@@ -297,8 +297,8 @@ fn a_fence_unmounts_when_the_mount_table_hangs() {
 }
 
 /// A failure of the FUSE server must not be mistaken for an external unmount.
-#[test]
 #[needs(Fuse)]
+#[test]
 fn fuse_server_failure_fences_the_node() {
     let reason = "internal error: the FUSE server for ";
     fence_in_child("fuse_server_failure_fences_the_node", break_fuse_connection, reason);
@@ -427,8 +427,8 @@ impl Daemon {
     }
 }
 
-#[test]
 #[needs(Fuse)]
+#[test]
 fn fence_program_receives_the_node_and_the_reason() {
     let mut daemon = start_with_fence_program("--heartbeat-mode user --panic-at main", "");
     daemon.env.create_cluster();
@@ -452,8 +452,8 @@ fn fence_program_receives_the_node_and_the_reason() {
     assert!(descriptors.iter().all(|number| *number < 12), "an inherited descriptor: {descriptors:?}");
 }
 
-#[test]
 #[needs(Fuse)]
+#[test]
 fn write_timeout_runs_the_fence_program_and_is_reported_later() {
     let mut daemon = start_with_fence_program("--disk-fault eio=write@9..", "");
     let env = &daemon.env;
@@ -511,8 +511,8 @@ fn assert_status_reports_the_fence(daemon: &Daemon) {
     env.ok("umount other");
 }
 
-#[test]
 #[needs(Fuse)]
+#[test]
 fn errors_mention_a_fence_until_the_node_is_started_again() {
     let env = TestEnv::mountable();
     // A bare `status` also describes the stale mounts of other tests.
@@ -539,8 +539,8 @@ fn errors_mention_a_fence_until_the_node_is_started_again() {
     }
 }
 
-#[test]
 #[needs(Fuse)]
+#[test]
 fn a_fence_record_is_the_same_json_after_a_restart() {
     let env = TestEnv::mountable();
     env.ok("mount config --panic-at fuse");
@@ -561,8 +561,8 @@ fn a_fence_record_is_the_same_json_after_a_restart() {
     assert_eq!(record(), Some(expected));
 }
 
-#[test]
 #[needs(Fuse)]
+#[test]
 fn errors_mention_an_old_fence_only_for_its_mount_point() {
     let env = TestEnv::mounted("");
     let mut files = fs::read_dir(env.run_dir()).unwrap().map(|entry| entry.unwrap().path());
@@ -593,8 +593,8 @@ fn errors_mention_an_old_fence_only_for_its_mount_point() {
     }
 }
 
-#[test]
 #[needs(Fuse)]
+#[test]
 fn daemon_does_not_wait_for_the_fence_program() {
     let script = "echo $$ >pid.new; mv pid.new pid; exec sleep 1000";
     let mut daemon = start_with_fence_program(PANIC_ON_SIGTERM, script);
@@ -624,8 +624,8 @@ fn lease(path: &Path) -> File {
     file
 }
 
-#[test]
 #[needs(Fuse, Leases)]
+#[test]
 fn hung_fence_program_blocks_nothing_and_inherits_no_descriptors() {
     let mut daemon = start_with_fence_program(PANIC_ON_SIGTERM, "");
     let program = daemon.env.path("fenced");
@@ -652,8 +652,8 @@ fn hung_fence_program_blocks_nothing_and_inherits_no_descriptors() {
     daemon.fence_program_output();
 }
 
-#[test]
 #[needs(Fuse)]
+#[test]
 fn fence_runs_the_program_that_was_opened_at_startup() {
     for removed in [false, true] {
         let mut daemon = start_with_fence_program(PANIC_ON_SIGTERM, "");
@@ -678,8 +678,8 @@ fn fence_runs_the_program_that_was_opened_at_startup() {
     }
 }
 
-#[test]
 #[needs(Fuse)]
+#[test]
 fn a_fence_script_runs_under_its_path_unless_it_was_replaced() {
     const SHELL: &str = "#!/bin/sh\necho \"$0\" >part; mv part result\n";
     const PERL: &str =
@@ -713,8 +713,8 @@ fn a_fence_script_runs_under_its_path_unless_it_was_replaced() {
 }
 
 /// The daemon waits a moment for its fence script. A command in that script must not find a running node.
-#[test]
 #[needs(Fuse, PidfdGetfd)]
+#[test]
 fn a_fenced_daemon_refuses_clients_before_it_exits() {
     Need::PidfdGetfd.require();
     let mut daemon = start_with_fence_program(PANIC_ON_SIGTERM, "exec sleep 5");
@@ -730,8 +730,8 @@ fn a_fenced_daemon_refuses_clients_before_it_exits() {
     assert_eq!(UnixStream::connect(socket).unwrap_err().kind(), ErrorKind::ConnectionRefused);
 }
 
-#[test]
 #[needs(Fuse)]
+#[test]
 fn clean_stop_and_sigkill_do_not_run_the_fence_program() {
     for signal in [libc::SIGTERM, libc::SIGKILL] {
         let mut daemon = start_with_fence_program("", "");
@@ -744,8 +744,8 @@ fn clean_stop_and_sigkill_do_not_run_the_fence_program() {
     }
 }
 
-#[test]
 #[needs(Fuse)]
+#[test]
 fn unusable_fence_actions_are_rejected_at_startup() {
     let env = TestEnv::mountable();
     for (name, content, mode) in [

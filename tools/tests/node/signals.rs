@@ -39,8 +39,8 @@ fn nonfatal_signals() -> impl Iterator<Item = i32> {
         .filter(|signal| !FATAL_SIGNALS.contains(signal) && ![libc::SIGKILL, libc::SIGSTOP].contains(signal))
 }
 
-#[test]
 #[needs(Fuse)]
+#[test]
 fn node_survives_a_signal_or_unmounts() {
     let env = TestEnv::mountable();
     let pid = env.mount();
@@ -60,8 +60,8 @@ fn node_survives_a_signal_or_unmounts() {
 
 /// Simulates logrotate on two kinds of log: one with a symlink in its path, and the default log next to the
 /// control socket.
-#[test]
 #[needs(Fuse)]
+#[test]
 fn sighup_reopens_the_log() {
     let env = TestEnv::mountable();
     fs::create_dir(env.path("logs")).unwrap();
@@ -97,8 +97,8 @@ fn sighup_reopens_the_log() {
     }
 }
 
-#[test]
 #[needs(Fuse)]
+#[test]
 fn old_log_is_kept_if_reopening_fails() {
     let env = TestEnv::mountable();
     fs::create_dir(env.path("logs")).unwrap();
@@ -118,8 +118,8 @@ fn old_log_is_kept_if_reopening_fails() {
 }
 
 /// A path such as /dev/fd/7 must not be reopened, because it may now refer to any file, even a shared disk.
-#[test]
 #[needs(Fuse)]
+#[test]
 fn log_on_a_descriptor_is_not_reopened() {
     let env = TestEnv::mountable();
     let script =
@@ -138,8 +138,8 @@ fn log_on_a_descriptor_is_not_reopened() {
     assert!(node.wait().unwrap().success());
 }
 
-#[test]
 #[needs(Fuse)]
+#[test]
 fn node_exits_on_terminal_hangup_but_not_on_log_rotation() {
     let env = TestEnv::mountable();
     let line = format!("{} mount config --foreground --log log", env.quoted_program());
@@ -160,8 +160,8 @@ fn node_exits_on_terminal_hangup_but_not_on_log_rotation() {
     until("the process has exited with its terminal", || !env.has_mounts());
 }
 
-#[test]
 #[needs(Fuse)]
+#[test]
 fn hold_and_supervisor_survive_nonfatal_signals() {
     let env = TestEnv::mounted("");
     let mut hold = env.subscribe("hold R");

@@ -337,8 +337,8 @@ fn a_start_writes_only_to_its_slot_or_is_refused() {
     check_every_nth_row(1);
 }
 
-#[test]
 #[needs(Fuse)]
+#[test]
 fn a_sample_of_starts_writes_only_to_its_slot_or_is_refused() {
     check_every_nth_row(7);
 }
@@ -384,8 +384,8 @@ fn check_pair(disk: Disk, first_num: u8, first_options: &str, options: Option<&s
     env.ok("umount a");
 }
 
-#[test]
 #[needs(Fuse)]
+#[test]
 fn two_nodes_on_a_disk_see_each_other_or_the_second_is_refused() {
     require_fuse();
 
@@ -399,8 +399,8 @@ fn two_nodes_on_a_disk_see_each_other_or_the_second_is_refused() {
 }
 
 /// Unlike `region start`, this command has no option to overwrite the damage.
-#[test]
 #[needs(Fuse)]
+#[test]
 fn mount_starts_on_a_damaged_disk_without_peers() {
     require_fuse();
 
@@ -418,8 +418,8 @@ fn format_records_only_a_size_that_is_not_the_default() {
     }
 }
 
-#[test]
 #[needs(Fuse)]
+#[test]
 fn mistakes_with_a_disk_are_explained() {
     let env = TestEnv::mountable();
     env.ok("format disk --slots 1");
@@ -436,8 +436,8 @@ fn mistakes_with_a_disk_are_explained() {
     }
 }
 
-#[test]
 #[needs(Fuse)]
+#[test]
 fn a_paused_node_keeps_its_slot_and_lets_its_peer_restart() {
     let env = TestEnv::mountable();
     env.create_dirs(&["a", "b"]);

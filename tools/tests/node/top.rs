@@ -54,8 +54,8 @@ fn screen(sent: &str) -> Vec<String> {
     screen.into_iter().map(String::from_iter).collect()
 }
 
-#[test]
 #[needs(Fuse, "/usr/bin/script")]
+#[test]
 fn top_shows_nodes_and_restores_the_terminal() {
     require_fuse();
     require_file("/usr/bin/script");
@@ -94,8 +94,8 @@ fn top_shows_nodes_and_restores_the_terminal() {
     }
 }
 
-#[test]
 #[needs(Fuse, Namespaces, "/usr/bin/script")]
+#[test]
 fn commands_for_single_nodes_find_a_lab() {
     let labs = Labs::requiring("/usr/bin/script");
     labs.ok("lab --dir other up --mode user --nodes 1");

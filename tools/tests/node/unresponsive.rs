@@ -28,8 +28,8 @@ fn gives_up(env: &TestEnv, args: &str, with: &str) {
     fails(&mut env.shell(&format!("exec timeout {seconds} \"$0\" {args}")), 1, with);
 }
 
-#[test]
 #[needs(Fuse)]
+#[test]
 fn stopped_node_times_out_and_does_not_delay_other_nodes() {
     let env = TestEnv::mountable();
     let stopped = env.mount_at(["a", "b", "c"]);
@@ -79,8 +79,8 @@ fn stopped_node_times_out_and_does_not_delay_other_nodes() {
     env.ok("umount a b c");
 }
 
-#[test]
 #[needs(Fuse)]
+#[test]
 fn hung_node_with_a_full_backlog_is_still_found() {
     let env = TestEnv::mountable();
     let stopped = env.mount();
@@ -122,8 +122,8 @@ fn count_threads(pid: u32, name: &str) -> usize {
         .count()
 }
 
-#[test]
 #[needs(Fuse)]
+#[test]
 fn unresponsive_mounts_are_probed_in_parallel() {
     let env = TestEnv::mountable();
     let stopped = env.mount_at(["a", "b", "c", "d", "e"]);
@@ -221,8 +221,8 @@ fn proc_value(pid: i32, file: &str, key: &str) -> u64 {
 }
 
 /// Also checks that an idle client costs no thread and almost no memory.
-#[test]
 #[needs(Fuse)]
+#[test]
 fn a_full_socket_still_answers_status_and_stop() {
     let env = TestEnv::mountable();
     let pid = env.mount();
@@ -327,8 +327,8 @@ fn other_files_are_not_removed_as_stale_sockets() {
 }
 
 /// The runtime directory may also contain the user's own files.
-#[test]
 #[needs(Fuse)]
+#[test]
 fn foreign_files_in_the_runtime_directory_are_kept() {
     let env = TestEnv::mountable();
     fs::create_dir(env.run_dir()).unwrap();
@@ -346,8 +346,8 @@ fn foreign_files_in_the_runtime_directory_are_kept() {
     assert_eq!(fs::read_dir(env.run_dir()).unwrap().count(), 12 + 2 + 1, "foreign files and the log");
 }
 
-#[test]
 #[needs(Fuse)]
+#[test]
 fn mount_does_not_wait_for_a_log_without_a_reader() {
     let env = TestEnv::mountable();
     let pipe = env.path("pipe");
@@ -415,8 +415,8 @@ fn mount_does_not_wait_for_a_fusermount_that_dies_or_hangs() {
 }
 
 /// An attribute of a stopped node serves as an image on a hung FUSE file system.
-#[test]
 #[needs(Fuse)]
+#[test]
 fn a_hung_image_on_fuse_delays_no_other_disk() {
     use uo2cb_blockio::{BufferSizes, DirectFile, select_queue};
 

@@ -18,8 +18,8 @@ fn expect_success(child: Child) -> String {
     text(&output.stdout)
 }
 
-#[test]
 #[needs(Fuse)]
+#[test]
 fn waits_for_nodes_to_go_up_and_down() {
     let env = TestEnv::mountable();
     let consumers = |count: usize| until("all wait", || env.status().consumers == count);
@@ -62,8 +62,8 @@ fn waits_for_nodes_to_go_up_and_down() {
     assert_eq!(other.wait_with_output().unwrap().status.code(), Some(1));
 }
 
-#[test]
 #[needs(Fuse)]
+#[test]
 fn a_second_node_is_not_taken_for_a_missing_region() {
     let env = TestEnv::mounted("");
     env.link("n2");
@@ -76,8 +76,8 @@ fn a_second_node_is_not_taken_for_a_missing_region() {
     env.ok("wait down n2 n1");
 }
 
-#[test]
 #[needs(Fuse)]
+#[test]
 fn a_node_is_down_in_a_user_region_that_is_removed_during_the_wait() {
     let env = TestEnv::mounted("");
     env.link("n2");
@@ -92,8 +92,8 @@ fn a_node_is_down_in_a_user_region_that_is_removed_during_the_wait() {
     terminal.wait("status 0");
 }
 
-#[test]
 #[needs(Fuse)]
+#[test]
 fn long_wait_shows_progress() {
     let env = TestEnv::mounted("");
     let mut terminal = Terminal::new(&env, &format!("'{}' wait up n2 R", program().display()));
@@ -103,8 +103,8 @@ fn long_wait_shows_progress() {
     terminal.wait_for_exit();
 }
 
-#[test]
 #[needs(Fuse)]
+#[test]
 fn without_a_kernel_a_region_is_mountable_once_the_local_node_is_up() {
     let env = TestEnv::mountable();
     env.mount();
@@ -117,8 +117,8 @@ fn without_a_kernel_a_region_is_mountable_once_the_local_node_is_up() {
     env.ok("wait mountable R --timeout 0");
 }
 
-#[test]
 #[needs(Fuse)]
+#[test]
 fn a_disk_region_is_mountable_only_once_it_is_steady() {
     let env = TestEnv::mountable();
     env.ok("format shared");

@@ -44,8 +44,8 @@ fn a_wrong_command_line_gets_the_right_one() {
     }
 }
 
-#[test]
 #[needs(Fuse)]
+#[test]
 fn a_wrong_setup_gets_its_cause() {
     let env = TestEnv::mountable();
     let mount =

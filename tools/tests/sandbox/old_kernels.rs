@@ -96,8 +96,8 @@ fn nodes_and_labs_work_on_linux_5_4() {
     assert_eq!(ok(imitate(Kernel::Linux5_4, &mut tour(&labs))), TOUR_OUTPUT);
 }
 
-#[test]
 #[needs(Fuse, Namespaces)]
+#[test]
 fn the_error_without_the_fallback_names_the_call() {
     let env = TestEnv::mountable();
     require_namespaces(User::Current);
@@ -114,8 +114,8 @@ fn the_fallback_needs_no_seccomp_flag() {
     assert_eq!(ok(deny_seccomp_flags(&mut script(&env, "uo2cb run -- ls /sys/kernel/config"))), "cluster\n");
 }
 
-#[test]
 #[needs(Fuse, Namespaces)]
+#[test]
 fn an_inherited_seccomp_listener_selects_the_fallback() {
     let env = TestEnv::mountable();
     require_namespaces(User::Current);

@@ -279,8 +279,8 @@ fn caller_hidden_by_hidepid_is_not_reported_as_exited() {
 
 /// After `unshare --pid` without `--mount-proc`, /proc still shows the outer PID namespace. A caller's PID
 /// therefore names an unrelated process in /proc.
-#[test]
 #[uo2cb_test_needs::needs(Namespaces)]
+#[test]
 fn proc_of_another_pid_namespace_is_not_used() {
     if !rerun_unshared(&["--pid", "--fork", "--kill-child"]) {
         return;
@@ -300,8 +300,8 @@ fn proc_of_another_pid_namespace_is_not_used() {
     }
 }
 
-#[test]
 #[uo2cb_test_needs::needs(Namespaces)]
+#[test]
 fn proc_of_own_pid_namespace_is_recognized() {
     assert!(uo2cb_sys::procfs::proc_is_own());
     if !rerun_unshared(&["--pid", "--fork", "--kill-child", "--mount-proc"]) {

@@ -95,8 +95,8 @@ fn compare_random_targets(
     (found, refused)
 }
 
-#[test]
 #[uo2cb_test_needs::needs(Fuse, Namespaces)]
+#[test]
 fn agrees_with_the_kernel() {
     let Some(served) = MountedTree::in_own_namespace() else { return };
     let resolver = served.resolver();

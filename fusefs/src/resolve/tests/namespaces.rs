@@ -6,8 +6,8 @@ use std::process::Command;
 use super::super::{Failure, MountId, Resolver};
 use super::fixture::{CLUSTER, MountedTree, N1, NODE, REGION, Tree, in_own_mount_namespace, rerun_unshared};
 
-#[test]
 #[uo2cb_test_needs::needs(Fuse, Namespaces)]
+#[test]
 fn caller_in_another_mount_namespace() {
     let Some(served) = MountedTree::in_own_namespace() else { return };
     assert_eq!(served.script(r#"ln -sT "$M/cluster/c/node/n1" "$L""#), Ok(N1));
@@ -15,8 +15,8 @@ fn caller_in_another_mount_namespace() {
     assert_eq!(served.script(r#"cd "$M/cluster"; ln -sT ../../mount/cluster "$L""#), Ok(CLUSTER));
 }
 
-#[test]
 #[uo2cb_test_needs::needs(Fuse, Namespaces)]
+#[test]
 fn bind_mount_of_the_whole_tree() {
     let Some(served) = MountedTree::in_own_namespace() else { return };
     let resolve = |rest: &str| served.script(&format!(r#"mount --bind "$M" "$O"; {rest}"#));
@@ -26,8 +26,8 @@ fn bind_mount_of_the_whole_tree() {
     assert_eq!(resolve(r#"cd "$O/cluster"; ln -sT ../.. "$L""#), Err(Failure::OutsideDirectory));
 }
 
-#[test]
 #[uo2cb_test_needs::needs(Fuse, Namespaces)]
+#[test]
 fn bind_mount_of_a_subdirectory() {
     let Some(served) = MountedTree::in_own_namespace() else { return };
     let resolve = |rest: &str| served.script(&format!(r#"mount --bind "$M/cluster/c" "$O"; {rest}"#));
@@ -43,16 +43,16 @@ fn bind_mount_of_a_subdirectory() {
     assert_eq!(resolve(r#"ln -sT /proc/self/root"$O"/node "$L""#), Ok(NODE));
 }
 
-#[test]
 #[uo2cb_test_needs::needs(Fuse, Namespaces)]
+#[test]
 fn bind_mount_of_an_attribute() {
     let Some(served) = MountedTree::in_own_namespace() else { return };
     let script = r#"touch "$O/f"; mount --bind "$M/cluster/c/node/n1/num" "$O/f"; ln -sT "$O/f" "$L""#;
     assert_eq!(served.script(script), Err(Failure::NotDirectory));
 }
 
-#[test]
 #[uo2cb_test_needs::needs(Fuse, Namespaces)]
+#[test]
 fn stacked_mounts() {
     let Some(served) = MountedTree::in_own_namespace() else { return };
     // The bind mount covers the root of a tmpfs, so `..` leaves both mounts.
@@ -62,8 +62,8 @@ fn stacked_mounts() {
     assert_eq!(resolve(r#"cd "$O"; ln -sT ../outside/cluster "$L""#), Ok(CLUSTER));
 }
 
-#[test]
 #[uo2cb_test_needs::needs(Fuse, Namespaces)]
+#[test]
 fn covered_mount_point() {
     let Some(served) = MountedTree::in_own_namespace() else { return };
     // Create the link through a bind mount, because the original mount point is covered.
@@ -87,8 +87,8 @@ fn covered_mount_point() {
     assert_eq!(below("../../mount/cluster"), Err(Failure::Missing));
 }
 
-#[test]
 #[uo2cb_test_needs::needs(Fuse, Namespaces)]
+#[test]
 fn mount_inside_the_tree() {
     let Some(served) = MountedTree::in_own_namespace() else { return };
     let resolve = |target: &str| {
@@ -122,8 +122,8 @@ fn chroot() {
     assert_eq!(resolve(r#"ln -sT "$M" "$L""#), Err(Failure::OutsideDirectory));
 }
 
-#[test]
 #[uo2cb_test_needs::needs(Fuse, Namespaces)]
+#[test]
 fn chroot_into_the_tree() {
     let Some(served) = MountedTree::in_own_namespace() else { return };
     let resolve = |root: &str, target: &str| {
@@ -143,8 +143,8 @@ fn chroot_into_the_tree() {
     assert_eq!(resolve("cluster", &served.mount.display().to_string()), Err(Failure::Missing));
 }
 
-#[test]
 #[uo2cb_test_needs::needs(Fuse, Namespaces)]
+#[test]
 fn caller_in_another_pid_namespace() {
     let Some(served) = MountedTree::in_own_namespace() else { return };
     let resolve = |inner: &str| served.script(&format!(r#"exec unshare -pf --mount-proc sh -ec '{inner}'"#));
@@ -155,8 +155,8 @@ fn caller_in_another_pid_namespace() {
 
 /// The resolver runs in its own user namespace, so it lacks permission to inspect callers outside that
 /// namespace. /proc stands in for the mounted tree, because the root of /proc also has inode number 1.
-#[test]
 #[uo2cb_test_needs::needs(Namespaces)]
+#[test]
 fn caller_whose_proc_links_are_inaccessible() {
     if !rerun_unshared(&["-U"]) {
         return;
@@ -173,8 +173,8 @@ fn caller_whose_proc_links_are_inaccessible() {
 
 /// The mount point is in sysfs, where nothing can be renamed. Only a mount or an unmount can change where its
 /// path leads.
-#[test]
 #[uo2cb_test_needs::needs(Fuse, Namespaces)]
+#[test]
 fn fast_path_notices_mount_table_changes() {
     if !in_own_mount_namespace() {
         return;

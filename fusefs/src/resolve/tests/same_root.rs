@@ -14,8 +14,8 @@ fn join(mount: &Path, rest: &[u8]) -> Vec<u8> {
     [mount.as_os_str().as_bytes(), rest].concat()
 }
 
-#[test]
 #[uo2cb_test_needs::needs(Fuse, Namespaces)]
+#[test]
 fn absolute_targets() {
     let Some(served) = MountedTree::in_own_namespace() else { return };
     let cases: &[(&[u8], Result<u64, Failure>)] = &[
@@ -54,8 +54,8 @@ fn absolute_targets() {
     }
 }
 
-#[test]
 #[uo2cb_test_needs::needs(Fuse, Namespaces)]
+#[test]
 fn name_and_path_lengths_are_limited() {
     let Some(served) = MountedTree::in_own_namespace() else { return };
     let node = join(&served.mount, b"/cluster/c/node/");
@@ -72,8 +72,8 @@ fn name_and_path_lengths_are_limited() {
 
 /// A target that passes through the directory of the new symlink must resolve without a deadlock. The kernel
 /// keeps that directory locked during symlink(2).
-#[test]
 #[uo2cb_test_needs::needs(Fuse, Namespaces)]
+#[test]
 fn target_through_the_locked_directory_does_not_deadlock() {
     let Some(served) = MountedTree::in_own_namespace() else { return };
     let region = served.mount.join("cluster/c/heartbeat/R");
@@ -91,8 +91,8 @@ fn target_through_the_locked_directory_does_not_deadlock() {
     assert_eq!(served.symlink_from(served.mount.parent().unwrap(), through), Ok(N1));
 }
 
-#[test]
 #[uo2cb_test_needs::needs(Fuse, Namespaces)]
+#[test]
 fn at_most_forty_symlinks_are_followed() {
     let Some(served) = MountedTree::in_own_namespace() else { return };
     let out = &served.outside;
@@ -107,8 +107,8 @@ fn at_most_forty_symlinks_are_followed() {
     assert_eq!(served.symlink_from(out, format!("{}/x", inside.replace("38", "39"))), Err(Failure::Loop));
 }
 
-#[test]
 #[uo2cb_test_needs::needs(Fuse, Namespaces)]
+#[test]
 fn proc_self_refers_to_the_caller() {
     let Some(served) = MountedTree::in_own_namespace() else { return };
     let node = served.mount.join("cluster/c/node");
@@ -122,8 +122,8 @@ fn proc_self_refers_to_the_caller() {
     assert_eq!(served.script(r#"exec 7<"$M/cluster/c"; ln -sT /dev/fd/7/node/n1 "$L""#), Ok(N1));
 }
 
-#[test]
 #[uo2cb_test_needs::needs(Fuse, Namespaces)]
+#[test]
 fn caller_with_pid_0_or_exited_caller() {
     let Some(served) = MountedTree::in_own_namespace() else { return };
     let resolver = served.resolver();
@@ -141,8 +141,8 @@ fn caller_with_pid_0_or_exited_caller() {
     }
 }
 
-#[test]
 #[uo2cb_test_needs::needs(Fuse, Namespaces)]
+#[test]
 fn caller_may_be_a_secondary_thread() {
     let Some(served) = MountedTree::in_own_namespace() else { return };
     let resolver = served.resolver();
@@ -160,8 +160,8 @@ fn caller_may_be_a_secondary_thread() {
 }
 
 /// The fast path must notice when a directory in the mount point's path is renamed.
-#[test]
 #[uo2cb_test_needs::needs(Fuse, Namespaces)]
+#[test]
 fn fast_path_notices_a_renamed_ancestor() {
     let Some(served) = MountedTree::in_own_namespace() else { return };
     let resolver = served.resolver();
@@ -186,8 +186,8 @@ fn fast_path_notices_a_renamed_ancestor() {
     }
 }
 
-#[test]
 #[uo2cb_test_needs::needs(Fuse, Namespaces)]
+#[test]
 fn fast_path_ignores_other_entries_of_an_ancestor() {
     let Some(served) = MountedTree::in_own_namespace() else { return };
     let resolver = served.resolver();

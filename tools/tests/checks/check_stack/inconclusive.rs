@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 use super::fixture::{labs_with_example, labs_with_shell_stack, without_progress};
 use crate::common::{AS_NOBODY, User, assert_contains_all, expect_exit, require_root};
 
-#[test]
 #[needs(Fuse, Namespaces)]
+#[test]
 fn stack_that_does_not_start_is_inconclusive() {
     let labs = labs_with_shell_stack("echo no such cluster");
     for (command, why) in [
@@ -22,8 +22,8 @@ fn stack_that_does_not_start_is_inconclusive() {
 
 /// An inconclusive check must replace the files of an earlier check, which would otherwise look like its own
 /// result.
-#[test]
 #[needs(Fuse, Namespaces)]
+#[test]
 fn inconclusive_check_replaces_stale_results() {
     let labs = labs_with_shell_stack("touch started");
     labs.write("file", "");
@@ -58,8 +58,8 @@ fn inconclusive_check_replaces_stale_results() {
 }
 
 /// The stack fails only on n1, and the other nodes just wait for it. The message must quote n1's error.
-#[test]
 #[needs(Fuse, Namespaces)]
+#[test]
 fn error_of_a_crashed_stack_is_quoted() {
     let stack = "[ $UO2CB_NODE = n1 ] || { echo waits; exec sleep 1000; }\necho it cannot read x.conf\necho ends\nexit 1";
     let labs = labs_with_shell_stack(stack);

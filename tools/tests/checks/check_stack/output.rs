@@ -112,8 +112,8 @@ fn keep_option_retains_run_directories() {
     assert!(labs.path("check/replay/n1.out").exists());
 }
 
-#[test]
 #[needs(Fuse, Namespaces)]
+#[test]
 fn help_does_not_offer_a_lab_directory() {
     let labs = Labs::with_namespaces(User::Current);
     let help = labs.ok("lab check --help");

@@ -42,8 +42,8 @@ fn labs_with_helper(script: &str) -> Labs {
 const WITH_HELPER: &str = "--mount-helper ./helper -- ./groups.py --timeout 4";
 const IS_MEMBER: &str = "[ -L /sys/kernel/config/cluster/c/heartbeat/$2/$UO2CB_NODE ]";
 
-#[test]
 #[needs(Fuse, Namespaces)]
+#[test]
 fn bad_schedules_and_unknown_numbers_are_usage_errors() {
     let labs = labs_with_shell_stack("touch started");
     let error = replay(&labs, "1s pause n4 for 1s", "-- ./stack.sh", 2);

@@ -73,8 +73,8 @@ exec sleep 1000"#;
     assert_contains_all(&labs.read("check/1/timeline.html"), &[&checked.broken[0].text]);
 }
 
-#[test]
 #[needs(Fuse, Namespaces)]
+#[test]
 fn detects_a_shell_stack_that_never_removes_a_link() {
     check_stack_that_never_removes_a_link("--no-minimize");
 }

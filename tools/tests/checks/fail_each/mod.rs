@@ -127,8 +127,8 @@ fn an_added_line_is_inconclusive_until_it_is_accepted() {
     assert_eq!(verdict_status(&result), 0, "{result:#?}");
 }
 
-#[test]
 #[needs(Fuse, Namespaces)]
+#[test]
 fn an_errno_that_a_write_cannot_return_is_refused() {
     let labs = labs_with_tool(TOOL);
     labs.expect_error(
@@ -147,8 +147,8 @@ macro_rules! broken_and_correct {
         broken: $broken:literal,
         correct: $correct:literal,
     })+) => {$(
-        #[test]
         $(#[$tier])?
+        #[test]
         fn $test() {
             let labs = Labs::with_namespaces(User::Current);
             let fail_each = FailEach::new(&labs)$(.options($options))?$(.setup($setup))?;
@@ -279,8 +279,8 @@ fn a_report_in_the_control_runs_is_listed_as_untested() {
     assert_contains_all(&result.verdict.untested().join("\n"), &["also appears without a fault"]);
 }
 
-#[test]
 #[needs(Fuse, Namespaces)]
+#[test]
 fn a_tool_that_cleans_up_passes() {
     let labs = labs_with_tool(TOOL);
     let checked = "checked: crash; hang; wrong-state; wrong-output; destruction; leftovers; partial-change\n";
@@ -291,8 +291,8 @@ fn a_tool_that_cleans_up_passes() {
     assert_contains_all(&labs.ok("fail-each --calls write:num --errno EIO -- ./tool"), &["(1 call, EIO, "]);
 }
 
-#[test]
 #[needs(Fuse, Namespaces)]
+#[test]
 fn each_bug_is_reported_in_text_and_junit() {
     let tool = TOOL
         .replace("mkdir c || exit 1", "mkdir c || kill -SEGV $$")
@@ -413,8 +413,8 @@ fn each_run_has_its_own_copy_of_a_sparse_disk() {
     assert_eq!(image.metadata().unwrap().blocks(), 0);
 }
 
-#[test]
 #[needs(Fuse, Namespaces)]
+#[test]
 fn a_region_can_be_on_a_device() {
     let labs = Labs::with_namespaces(User::Current);
     labs.ok("format disk");
@@ -448,8 +448,8 @@ fn a_report_never_overwrites_a_disk() {
     assert_eq!(env.read("disk"), "data");
 }
 
-#[test]
 #[needs(Fuse, Namespaces)]
+#[test]
 fn a_leftover_is_found_whatever_tmpdir_is() {
     let tool = "#!/bin/sh\nwork=$(mktemp)\nmkdir /sys/kernel/config/cluster/c && rm $work";
     let labs = labs_with_tool(tool);
@@ -458,8 +458,8 @@ fn a_leftover_is_found_whatever_tmpdir_is() {
     assert_contains_all(&report, &["left items behind: /run/tmp/"]);
 }
 
-#[test]
 #[needs(Fuse, Namespaces)]
+#[test]
 fn an_excused_removal_is_named() {
     let tool = "#!/bin/sh -e\ncd /sys/kernel/config/cluster/c/node; rmdir n2; mkdir n3";
     let labs = labs_with_tool(tool);
@@ -471,8 +471,8 @@ fn an_excused_removal_is_named() {
     );
 }
 
-#[test]
 #[needs(Fuse, Namespaces)]
+#[test]
 fn a_users_directory_with_a_similar_name_is_kept() {
     let labs = labs_with_tool(TOOL);
     labs.create_dirs(&["tmp", "tmp/uo2cb-fail-each-report"]);
@@ -487,8 +487,8 @@ fn a_users_directory_with_a_similar_name_is_kept() {
     assert_eq!(fs::read_dir(labs.path("tmp")).unwrap().count(), 1);
 }
 
-#[test]
 #[needs(Fuse, Namespaces)]
+#[test]
 fn modules_unloaded_and_trace_work() {
     let tool = "#!/bin/sh\nmodprobe ocfs2_nodemanager; mount -t configfs none /sys/kernel/config\n\
                 mkdir /sys/kernel/config/cluster/c\n";
@@ -497,8 +497,8 @@ fn modules_unloaded_and_trace_work() {
     assert_contains_all(&trace, &["run with no fault\n", "mkdir cluster/c: injected fault"]);
 }
 
-#[test]
 #[needs(Fuse, Namespaces)]
+#[test]
 fn the_fallback_finds_a_leftover_file() {
     let tool = "#!/bin/sh\ntouch /run/busy; mkdir /sys/kernel/config/cluster/c && rm /run/busy\n";
     let labs = labs_with_tool(tool);
@@ -506,8 +506,8 @@ fn the_fallback_finds_a_leftover_file() {
     assert_contains_all(&report, &["left items behind: /run/busy\n"]);
 }
 
-#[test]
 #[needs(Fuse, Namespaces)]
+#[test]
 fn no_path_leads_to_the_original_image() {
     let tool = "#!/bin/sh
         write() { echo x | dd of=$1 conv=notrunc status=none; }
@@ -588,8 +588,8 @@ fn an_ignored_hang_hides_no_other_rule() {
     assert!(!result.runs[0].verdict.checked().contains(&"leftovers".into()), "{result:#?}");
 }
 
-#[test]
 #[needs(Fuse, Namespaces)]
+#[test]
 fn an_untested_command_does_not_pass() {
     // Calls `mkdir` only in its first run.
     let tool = "#!/bin/sh\n[ -e ran ] || { touch ran; mkdir /sys/kernel/config/cluster/c; }\n";
@@ -609,8 +609,8 @@ fn an_untested_command_does_not_pass() {
     }
 }
 
-#[test]
 #[needs(Fuse, Namespaces)]
+#[test]
 fn invalid_arguments_are_usage_errors() {
     let labs = Labs::with_namespaces(User::Current);
 

@@ -122,8 +122,8 @@ fn record_in(dir: &Path) -> Option<PathBuf> {
 }
 
 /// Each release created its recorded disk with `uo2cb format`. A node then wrote heartbeats to the disk.
-#[test]
 #[needs(Fuse)]
+#[test]
 fn disks_are_read_and_used() {
     require_fuse();
 
@@ -179,8 +179,8 @@ fn json_logs_make_a_timeline() {
     }
 }
 
-#[test]
 #[needs(Fuse)]
+#[test]
 fn old_fence_records_are_reported() {
     require_fuse();
 
@@ -206,8 +206,8 @@ fn old_fence_records_are_reported() {
     }
 }
 
-#[test]
 #[needs(Fuse)]
+#[test]
 fn the_mounts_in_an_old_node_record_are_removed() {
     for release in releases_since(FIRST_WITH_NODE_RECORDS) {
         let env = TestEnv::mountable();
@@ -225,8 +225,8 @@ fn the_mounts_in_an_old_node_record_are_removed() {
     }
 }
 
-#[test]
 #[needs(Fuse, Namespaces)]
+#[test]
 fn old_reproducers_are_replayed() {
     for release in releases_since(FIRST_WITH_NODE_RECORDS) {
         let labs = Labs::with_namespaces(User::Current);

@@ -25,8 +25,8 @@ const WITH_MOUNTS: &[Mode] = &[Mode::Sandbox, Mode::Fallback];
 macro_rules! for_each_mode {
     ($name:ident) => {
         mod $name {
-            #[test]
             #[needs(Fuse, Namespaces)]
+            #[test]
             fn with_mounts() {
                 super::$name(super::WITH_MOUNTS);
             }
@@ -121,8 +121,8 @@ fn lab_check() {
     });
 }
 
-#[test]
 #[needs(Fuse, Namespaces)]
+#[test]
 fn a_file_that_is_edited_while_a_check_runs_is_kept() {
     let labs = Labs::with_namespaces(User::Current);
     // This stack never links the other nodes.
@@ -149,8 +149,8 @@ fn a_file_that_is_edited_while_a_check_runs_is_kept() {
     assert!(labs.read("check/3/schedule.txt").contains("# mine"));
 }
 
-#[test]
 #[needs(Fuse, Namespaces)]
+#[test]
 fn output_in_a_private_working_directory_causes_a_warning() {
     let labs = Labs::with_namespaces(User::Current);
     for (dir, is_private) in [("/dev/shm/app", false), ("/run/dev", true)] {

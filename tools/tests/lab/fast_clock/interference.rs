@@ -42,8 +42,8 @@ fn assert_waits_in_real_time(env: &TestEnv, why: &str) {
     assert_eq!(skipped(), before);
 }
 
-#[test]
 #[needs(Fuse)]
+#[test]
 fn a_copy_of_a_clock_file_is_another_clock() {
     let env = env_with_disk();
     let port = mount_two_nodes(&env);
@@ -56,8 +56,8 @@ fn a_copy_of_a_clock_file_is_another_clock() {
     unmount(&env, &["n1", "n2", "n3"]);
 }
 
-#[test]
 #[needs(Fuse)]
+#[test]
 fn a_replaced_clock_file_is_not_used() {
     let env = env_with_disk();
     mount_two_nodes(&env);
@@ -74,8 +74,8 @@ fn a_replaced_clock_file_is_not_used() {
     unmount(&env, &["n1", "n2", "n3"]);
 }
 
-#[test]
 #[needs(Fuse)]
+#[test]
 fn nodes_continue_in_real_time_after_their_clock_file_is_damaged() {
     const DAMAGED: &str = "the clock file was truncated or overwritten";
     for length in [Some(0), Some(100), None] {
@@ -107,8 +107,8 @@ fn nodes_continue_in_real_time_after_their_clock_file_is_damaged() {
     }
 }
 
-#[test]
 #[needs(Fuse, Namespaces)]
+#[test]
 fn a_lab_and_its_waiter_survive_the_truncation_of_the_clock_file() {
     let labs = start_lab(User::Current);
     let errors = fs::File::create(labs.path("errors")).unwrap();
@@ -153,8 +153,8 @@ fn a_waiter_on_a_paused_node_is_ignored(user: User) {
 }
 for_each_user!(a_waiter_on_a_paused_node_is_ignored, needs(Fuse, Namespaces));
 
-#[test]
 #[needs(Fuse, Namespaces)]
+#[test]
 fn a_stopped_waiter_is_ignored_until_it_continues() {
     let labs = start_lab(User::Current);
     let waiter = start_waiter(&labs, "lab sleep 100000m", Stdio::inherit());
@@ -169,8 +169,8 @@ fn a_stopped_waiter_is_ignored_until_it_continues() {
     assert_eq!(states(&labs), ["up"; 3]);
 }
 
-#[test]
 #[needs(Fuse)]
+#[test]
 fn a_stopped_node_is_declared_dead_on_the_fast_clock() {
     let env = env_with_disk();
     mount_two_nodes(&env);
@@ -186,8 +186,8 @@ fn a_stopped_node_is_declared_dead_on_the_fast_clock() {
     env.ok("umount n1");
 }
 
-#[test]
 #[needs(Fuse, Namespaces)]
+#[test]
 fn a_waiter_names_the_process_that_blocks_the_clock() {
     let labs = start_lab(User::Current);
     let clock = FastClock::open(labs.status("lab").clock.unwrap().file.unwrap()).unwrap();

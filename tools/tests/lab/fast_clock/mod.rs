@@ -78,8 +78,8 @@ fn partition_has_the_same_outcome_and_timing_as_in_real_time(user: User) {
 }
 for_each_user!(partition_has_the_same_outcome_and_timing_as_in_real_time, needs(Fuse, Namespaces));
 
-#[test]
 #[needs(Fuse, Namespaces)]
+#[test]
 fn kill_pause_and_delayed_kill_use_the_lab_clock() {
     let labs = start_lab(User::Current);
 
@@ -97,8 +97,8 @@ fn kill_pause_and_delayed_kill_use_the_lab_clock() {
     assert_eq!(states(&labs), ["up", "fenced", "killed"]);
 }
 
-#[test]
 #[needs(Fuse, Namespaces)]
+#[test]
 fn a_delayed_kill_skips_only_while_its_client_waits() {
     let labs = start_lab(User::Current);
     assert_takes(&labs, &["disk-fault 3 hang", "kill 3 --after 30m", "sleep 100s"], 156.0);
@@ -106,8 +106,8 @@ fn a_delayed_kill_skips_only_while_its_client_waits() {
     assert_takes(&labs, &["sleep 1s", "status", "sleep 1s"], 2.0);
 }
 
-#[test]
 #[needs(Fuse, Namespaces)]
+#[test]
 fn watch_and_hold_end_on_the_lab_clock() {
     // With `--net namespaces`, an ordinary user could not reach the node from outside the lab.
     let labs = Labs::of(User::Current);
@@ -124,8 +124,8 @@ fn watch_and_hold_end_on_the_lab_clock() {
     }
 }
 
-#[test]
 #[needs(Fuse, Namespaces)]
+#[test]
 fn a_sandbox_in_real_time_keeps_fast_nodes_off_its_image() {
     let env = env_with_disk();
     require_namespaces(User::Current);
@@ -197,8 +197,8 @@ fn a_healed_partition_fences_the_same_nodes_as_in_real_time() {
 
 /// An ARP probe that is answered between two partitions keeps TCP's timeout doubling. The expected states are the
 /// usual ones in real time.
-#[test]
 #[needs(Fuse, Namespaces)]
+#[test]
 fn a_flapping_link_fences_the_same_nodes_as_in_real_time() {
     for (down, up, count, expected) in
         [(35, 10, 3, "up fenced"), (30, 10, 3, "up fenced"), (25, 10, 4, "up up")]
@@ -230,8 +230,8 @@ fn commands_on_a_node_also_skip_time(user: User) {
 }
 for_each_user!(commands_on_a_node_also_skip_time, needs(Fuse, Namespaces));
 
-#[test]
 #[needs(Fuse, Namespaces)]
+#[test]
 fn a_sandbox_shares_a_clock_file_with_a_node_on_the_host() {
     let env = env_with_disk();
     require_namespaces(User::Current);
@@ -280,8 +280,8 @@ fn in_process_example_passes() -> Result<(), Box<dyn Error>> {
     example::a_node_with_a_hung_disk_is_fenced_and_declared_dead()
 }
 
-#[test]
 #[needs(Fuse, Namespaces)]
+#[test]
 fn typed_lab_methods_run_their_commands() -> Result<(), Box<dyn Error>> {
     require_fuse();
     require_namespaces(User::Current);
@@ -322,8 +322,8 @@ fn typed_lab_methods_run_their_commands() -> Result<(), Box<dyn Error>> {
     Ok(())
 }
 
-#[test]
 #[needs(Fuse, Namespaces)]
+#[test]
 fn lab_sleep_and_wait_fenced_also_work_in_real_time() {
     let labs = Labs::with_namespaces(User::Current);
     labs.ok("lab up --mode user");
@@ -351,8 +351,8 @@ fn env_with_disk() -> TestEnv {
     env
 }
 
-#[test]
 #[needs(Fuse)]
+#[test]
 fn mounted_nodes_share_a_clock_file_and_keep_other_clocks_off_their_disk() {
     let env = env_with_disk();
     let port = reserve();
@@ -378,8 +378,8 @@ fn mounted_nodes_share_a_clock_file_and_keep_other_clocks_off_their_disk() {
     env.ok("umount n2");
 }
 
-#[test]
 #[needs(Fuse)]
+#[test]
 fn a_fast_node_detects_the_heartbeats_of_a_node_in_real_time() {
     let env = env_with_disk();
     let block = |seq| encode_slot(Block { seq, node: 2, generation: 1, dead_ms: 62_000 });
@@ -387,8 +387,8 @@ fn a_fast_node_detects_the_heartbeats_of_a_node_in_real_time() {
     env.fails(&mount("n1", reserve(), "--fast-clock"), 1, OTHER_CLOCK);
 }
 
-#[test]
 #[needs(Fuse)]
+#[test]
 fn blocked_write_to_dev_skips_time_and_umount_removes_the_private_clock() {
     let env = env_with_disk();
     env.ok(&format!("mount config --fast-clock --nodes n1=127.0.0.1:{} --local n1", reserve()));
@@ -420,8 +420,8 @@ fn unmodified_tools_start_a_heartbeat_on_a_loop_device() {
     assert!(!out.contains("fast, 0.0 s"), "{out}");
 }
 
-#[test]
 #[needs(Fuse)]
+#[test]
 fn options_that_need_real_time_are_rejected() {
     let env = env_with_disk();
     env.write("notes", "text");

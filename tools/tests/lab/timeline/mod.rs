@@ -27,8 +27,8 @@ fn timeline(dir: &Path, arguments: &[&str]) -> Command {
     command
 }
 
-#[test]
 #[needs(Fuse)]
+#[test]
 fn page_shows_the_events_of_a_log_or_watch() {
     let env = TestEnv::mountable();
     env.ok("mount config --heartbeat-mode user --log log --log-format json");

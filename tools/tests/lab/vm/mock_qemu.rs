@@ -36,8 +36,8 @@ fn run(env: &TestEnv, options: &str, kvm: &str, tcg: &str) -> (i32, String) {
     (output.status.code().unwrap(), without_boot_notices(&text(&output.stderr)))
 }
 
-#[test]
 #[needs(Namespaces)]
+#[test]
 fn a_failed_boot_is_reported_while_kvm_hangs() {
     let env = mock();
     let panic = "Kernel panic - not syncing: no init";
@@ -55,8 +55,8 @@ fn a_failed_boot_is_reported_while_kvm_hangs() {
     assert_contains_all(&env.read("vm.console"), &[panic]);
 }
 
-#[test]
 #[needs(Namespaces)]
+#[test]
 fn only_one_guest_at_a_time_gets_the_extra_qemu_arguments() {
     let env = mock();
     assert_eq!(run(&env, "--qemu '-gdb tcp::1'", "boot; succeed", "hang"), (0, String::new()));
@@ -64,8 +64,8 @@ fn only_one_guest_at_a_time_gets_the_extra_qemu_arguments() {
     assert_eq!(env.read("starts").replace("tcg -gdb\n", ""), "kvm\nkvm -gdb\n");
 }
 
-#[test]
 #[needs(Namespaces)]
+#[test]
 fn a_command_does_not_succeed_after_an_oops_or_lost_output() {
     let env = mock();
     let oops = "boot; echo '[ 1.0] divide error: 0000 [#1] SMP' >&2; succeed";
@@ -76,8 +76,8 @@ fn a_command_does_not_succeed_after_an_oops_or_lost_output() {
     assert_eq!(run(&env, ">/dev/full", "hang", "boot; succeed"), (125, full.into()));
 }
 
-#[test]
 #[needs(Namespaces)]
+#[test]
 fn libraries_are_stored_under_the_names_that_the_loader_uses() {
     let env = mock();
     copy_library_under_another_name(&env);

@@ -24,8 +24,8 @@ fn errno<T: std::fmt::Debug>(result: std::io::Result<T>) -> i32 {
     result.unwrap_err().raw_os_error().unwrap()
 }
 
-#[test]
 #[needs(Fuse)]
+#[test]
 fn a_target_may_lead_through_the_locked_parent_directory() {
     let env = RunningNode::mountable();
     let link = env.at(SHARED).join("s1");
@@ -47,8 +47,8 @@ fn a_target_may_lead_through_the_locked_parent_directory() {
     assert!(!ln(env.dir.path(), "../../node/s1"));
 }
 
-#[test]
 #[needs(Fuse)]
+#[test]
 fn targets_other_than_nodes_are_rejected() {
     let env = RunningNode::mountable();
     let link = env.at(SHARED).join("link");
@@ -83,8 +83,8 @@ fn targets_other_than_nodes_are_rejected() {
     assert_eq!(fs::read_dir(env.at(SHARED)).unwrap().count(), 0);
 }
 
-#[test]
 #[needs(Fuse)]
+#[test]
 fn names_may_contain_arbitrary_bytes() {
     let env = RunningNode::mountable();
     let names: [&[u8]; 4] = [b"a\nb\n", b"\xff\xfe\x80", b"tab\t esc\x1b[31m", b" \\ \"'"];
@@ -124,8 +124,8 @@ fn names_may_contain_arbitrary_bytes() {
     }
 }
 
-#[test]
 #[needs(Fuse)]
+#[test]
 fn long_writes_are_truncated_to_4095_bytes() {
     let env = RunningNode::mountable();
     let path = env.at("cluster/c/idle_timeout_ms");
@@ -146,8 +146,8 @@ fn long_writes_are_truncated_to_4095_bytes() {
     }
 }
 
-#[test]
 #[needs(Fuse)]
+#[test]
 fn a_call_completes_after_its_caller_is_killed() {
     let env = RunningNode::mountable();
     let link = env.at(SHARED).join("s1");

@@ -6,8 +6,8 @@ use crate::node::callers::event_checker::Watcher;
 use crate::node::callers::running_node::RunningNode;
 use crate::node::callers::stress_workers::Workers;
 
-#[test]
 #[needs(Fuse)]
+#[test]
 fn killing_the_daemon_unblocks_callers_and_a_new_daemon_starts_empty() {
     let mut env = RunningNode::mountable();
     for seed in 0..3 {

@@ -109,8 +109,8 @@ impl Drop for HungMount {
     }
 }
 
-#[test]
 #[needs(Fuse)]
+#[test]
 fn two_trees_link_into_each_other() {
     require_fuse();
     let envs = [RunningNode::new(), RunningNode::new()];
@@ -148,8 +148,8 @@ fn two_trees_link_into_each_other() {
     }
 }
 
-#[test]
 #[needs(Fuse)]
+#[test]
 fn a_target_on_a_hung_file_system_times_out() {
     let env = RunningNode::mountable();
     let hung = HungMount::new(&env.path("silent"));
@@ -198,8 +198,8 @@ fn a_target_on_a_hung_file_system_times_out() {
     });
 }
 
-#[test]
 #[needs(Fuse)]
+#[test]
 fn a_hung_working_directory_affects_only_relative_targets() {
     let env = RunningNode::mountable();
     let cwd = env.path("silent");

@@ -19,8 +19,8 @@ impl Daemon {
     }
 }
 
-#[test]
 #[needs(Fuse)]
+#[test]
 fn shows_a_hung_disk() {
     require_fuse();
     let disk = disk();
@@ -54,8 +54,8 @@ fn shows_a_hung_disk() {
     assert!(daemon.log().contains("timed out writing the final heartbeat"), "{}", daemon.log());
 }
 
-#[test]
 #[needs(Fuse)]
+#[test]
 fn follows_renamed_and_deleted_files() {
     require_fuse();
     let dirs = [0; 2].map(|_| tempfile::tempdir().unwrap());
@@ -103,8 +103,8 @@ fn start_lab_with_long_timeouts() -> Labs {
     labs
 }
 
-#[test]
 #[needs(Fuse, Namespaces)]
+#[test]
 fn shows_the_overdue_heartbeat_of_a_killed_peer() {
     let labs = start_lab_with_long_timeouts();
 
@@ -119,8 +119,8 @@ fn shows_the_overdue_heartbeat_of_a_killed_peer() {
     assert_contains_all(line("  up       n2"), &["heartbeat overdue: last seen ", " s ago"]);
 }
 
-#[test]
 #[needs(Fuse, Namespaces)]
+#[test]
 fn shows_the_overdue_heartbeat_of_the_local_node() {
     let labs = start_lab_with_long_timeouts();
 

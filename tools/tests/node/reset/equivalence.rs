@@ -150,8 +150,8 @@ fn a_node_that_was_reset_equals_a_new_one() {
     compare_with_a_new_node(0..SEEDS);
 }
 
-#[test]
 #[needs(Fuse)]
+#[test]
 fn a_reset_restores_a_node_with_an_initial_cluster() {
     compare_with_a_new_node([2]);
 }

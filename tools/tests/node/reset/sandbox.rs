@@ -67,8 +67,8 @@ for_each_user!(the_sandbox_restores_its_files, needs(Fuse, Namespaces));
 for_each_user!(locks_sysctls_and_units_are_restored, needs(Fuse, Namespaces));
 for_each_user!(modules_and_mounts_are_restored, needs(Fuse, Namespaces));
 
-#[test]
 #[needs(Fuse, Namespaces)]
+#[test]
 fn files_outside_the_sandbox_are_never_removed() {
     let env = sandbox_env(User::Current);
     env.create_dirs(&["data"]);

@@ -32,26 +32,26 @@ fn assert_survives(replacement: &str, signal: &str, connection: Connection) {
     }
 }
 
-#[test]
 #[needs(Fuse, Namespaces)]
+#[test]
 fn stop_leaves_a_tmpfs_while_a_copy_of_the_tree_exists() {
     assert_survives("tmpfs", STOP, Connection::KeptOpen);
 }
 
-#[test]
 #[needs(Fuse, Namespaces)]
+#[test]
 fn stop_leaves_a_tmpfs() {
     assert_survives("tmpfs", STOP, Connection::Closed);
 }
 
-#[test]
 #[needs(Fuse, Namespaces)]
+#[test]
 fn stop_leaves_another_node() {
     assert_survives("node", STOP, Connection::Closed);
 }
 
-#[test]
 #[needs(Fuse, Namespaces)]
+#[test]
 fn self_fence_leaves_another_node() {
     assert_survives("node", SELF_FENCE, Connection::Closed);
 }

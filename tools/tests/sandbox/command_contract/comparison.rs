@@ -38,8 +38,8 @@ fn compare_lab_run(arguments: &str, kinds: &[&str]) {
     compare(&Launcher::new(&labs, &format!("lab run {arguments}")), kinds);
 }
 
-#[test]
 #[needs(Fuse, Namespaces, "/usr/bin/perl")]
+#[test]
 fn run() {
     let env = TestEnv::mountable();
     require_namespaces(User::Current);
@@ -47,8 +47,8 @@ fn run() {
     compare(&Launcher::new(&env, "run"), RELAY);
 }
 
-#[test]
 #[needs(Fuse, Namespaces, "/usr/bin/perl")]
+#[test]
 fn lab_run() {
     compare_lab_run("1", RELAY);
 }
@@ -88,8 +88,8 @@ fn rust_lab() {
     compare(&Launcher::like(&env, &command), RELAY);
 }
 
-#[test]
 #[needs("/usr/bin/perl")]
+#[test]
 fn run_in_the_shadow_fallback() {
     compare(&Launcher::new(&TestEnv::new(), "run").with_variable("UO2CB_FALLBACK", "force"), RELAY);
 }

@@ -13,8 +13,8 @@ use crate::common::labs::Labs;
 use crate::common::{TestEnv, ok, until};
 
 /// The supervisor, `lab run` and its helpers must not leave the killed processes to PID 1.
-#[test]
 #[needs(Fuse, Namespaces)]
+#[test]
 fn a_killed_node_leaves_no_orphans() {
     let labs = lab();
     let kill_own_node = "uo2cb lab kill 1; exec sleep 1000";
@@ -27,8 +27,8 @@ fn a_killed_node_leaves_no_orphans() {
 }
 
 /// The first command is an ancestor of the sandbox that the node's commands share.
-#[test]
 #[needs(Fuse, Namespaces)]
+#[test]
 fn the_shared_sandbox_has_few_processes_and_survives_sigterm() {
     let labs = lab();
     let launcher = Launcher::new(&labs, "lab run 1 --shared-namespaces --log");
@@ -45,8 +45,8 @@ fn the_shared_sandbox_has_few_processes_and_survives_sigterm() {
 }
 
 /// The reader starts only after the time for which `lab run` waits for background processes.
-#[test]
 #[needs(Fuse, Namespaces)]
+#[test]
 fn a_handled_signal_does_not_cut_the_output() {
     let labs = lab();
     let script = r#"mkfifo fifo; { until [ -e done ]; do sleep 0.1; done; sleep 4; grep -c x; } <fifo &
@@ -58,8 +58,8 @@ fn a_handled_signal_does_not_cut_the_output() {
     assert_eq!(ok(&mut command), "50000\n");
 }
 
-#[test]
 #[needs(Fuse, Namespaces)]
+#[test]
 fn a_reset_socket_is_an_empty_input() {
     let labs = lab();
     let (mut input, peer) = UnixStream::pair().unwrap();

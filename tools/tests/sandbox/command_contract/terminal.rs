@@ -85,8 +85,8 @@ fn check(env: &TestEnv, variables: &str, arguments: &str) {
     a_hangup_reaches_the_command(env, &run);
 }
 
-#[test]
 #[needs(Fuse, Namespaces, "/usr/bin/perl", "/usr/bin/script")]
+#[test]
 fn run() {
     let env = TestEnv::mountable();
     require_namespaces(User::Current);
@@ -94,14 +94,14 @@ fn run() {
     check(&env, "", "run");
 }
 
-#[test]
 #[needs("/usr/bin/perl", "/usr/bin/script")]
+#[test]
 fn run_in_the_shadow_fallback() {
     check(&TestEnv::new(), "UO2CB_FALLBACK=force", "run");
 }
 
-#[test]
 #[needs(Fuse, Namespaces, "/usr/bin/perl", "/usr/bin/script")]
+#[test]
 fn lab_run_with_shared_namespaces_and_log() {
     let labs = lab();
     check(&labs, "", "lab run 1 --shared-namespaces --log");

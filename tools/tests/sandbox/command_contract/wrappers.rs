@@ -63,8 +63,8 @@ fn compare_control_runs(labs: &Labs, wrapper: &str) {
     assert_eq!(found, expected.repeat(3), "{wrapper}");
 }
 
-#[test]
 #[needs(Fuse, Namespaces)]
+#[test]
 fn timeout_and_a_shell_job() {
     let labs = lab();
     for wrapper in SHELL_WRAPPERS {
@@ -99,8 +99,8 @@ fn signals_from_timeout(env: &TestEnv, session: &str, options: &str, signal: i32
 }
 
 /// A second signal would cut the command's cleanup short.
-#[test]
 #[needs(Fuse, Namespaces, "/usr/bin/perl", "/usr/bin/script")]
+#[test]
 fn an_expired_timeout_signals_once() {
     let labs = lab();
     require_file("/usr/bin/script");
@@ -151,8 +151,8 @@ fn a_signal_from_outside_a_container_is_not_attributed_to_timeout() {
     assert_eq!(observe(Launcher::new(&labs, "run")), observe(Launcher::direct(&labs)));
 }
 
-#[test]
 #[needs(Fuse, Namespaces, "/usr/bin/perl")]
+#[test]
 fn a_script_that_dies_of_a_signal_to_its_group_adds_no_signal() {
     let labs = Labs::with_namespaces(User::Current);
     require_file(PERL);
@@ -172,8 +172,8 @@ fn a_script_that_dies_of_a_signal_to_its_group_adds_no_signal() {
     assert_eq!(observe(Launcher::new(&labs, "run")), observe(Launcher::direct(&labs)));
 }
 
-#[test]
 #[needs(Fuse, Namespaces)]
+#[test]
 fn a_signal_from_timeout_reaches_the_children_of_the_command() {
     let labs = lab();
     // The shell runs its trap only after its child has exited.

@@ -183,8 +183,8 @@ fn a_node_uses_the_disk_under_its_name_and_is_found_as_its_user(user: User) {
 }
 for_each_user!(a_node_uses_the_disk_under_its_name_and_is_found_as_its_user, needs(Fuse, Namespaces));
 
-#[test]
 #[needs(Fuse, Namespaces)]
+#[test]
 fn the_slot_of_a_paused_node_on_the_host_is_refused() {
     let labs = Labs::with_namespaces(User::Current);
     labs.up_fast("--nodes 1");
@@ -197,8 +197,8 @@ fn the_slot_of_a_paused_node_on_the_host_is_refused() {
 }
 
 /// A file in /dlm is on FUSE, and has no direct I/O.
-#[test]
 #[needs(Fuse, Namespaces)]
+#[test]
 fn an_image_on_fuse_needs_direct_io() {
     require_sandbox(User::Current);
     let (_env, command) = User::Current.command(&["--nodes=n1=127.0.0.1", "--local=n1"]);

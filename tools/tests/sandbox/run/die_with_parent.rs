@@ -29,8 +29,8 @@ fn exits_with_the_shell(env: &TestEnv, line: &str) {
     assert!(env.log(node).contains(&reason), "{line}");
 }
 
-#[test]
 #[needs(Fuse)]
+#[test]
 fn a_node_outlives_wrapper_commands() {
     let env = TestEnv::mountable();
     for line in [
@@ -43,8 +43,8 @@ fn a_node_outlives_wrapper_commands() {
     }
 }
 
-#[test]
 #[needs(Fuse)]
+#[test]
 fn a_node_outlives_a_shell_that_only_starts_it() {
     let env = TestEnv::mountable();
     for line in [
@@ -61,8 +61,8 @@ fn a_node_outlives_a_shell_that_only_starts_it() {
     }
 }
 
-#[test]
 #[needs(Fuse)]
+#[test]
 fn a_node_exits_with_a_job_that_finishes() {
     let env = TestEnv::mountable();
     env.write("job", r#""$1" mount config --die-with-parent"#);
@@ -79,8 +79,8 @@ fn a_node_exits_with_a_job_that_finishes() {
     assert!(!error.contains("owner"), "{error}");
 }
 
-#[test]
 #[needs(Fuse)]
+#[test]
 fn a_node_exits_with_an_explicit_owner() {
     let env = TestEnv::mountable();
     env.write("job", r#""$1" mount config --die-with-parent --owner "$2""#);

@@ -55,8 +55,8 @@ fn a_domain_pins_regions(user: User) {
 }
 for_each_user!(a_domain_pins_regions, needs(Fuse, Namespaces));
 
-#[test]
 #[needs(Fuse, Namespaces)]
+#[test]
 fn a_domain_on_a_lab_node_acknowledges_events_and_ends_with_its_sandbox() {
     let labs = Labs::of(User::Current);
     labs.up_fast("");
@@ -72,8 +72,8 @@ fn a_domain_on_a_lab_node_acknowledges_events_and_ends_with_its_sandbox() {
 const LOCK: &str = r#"mkdir -p /dlm/R
     lock() { perl -MFcntl -le "print sysopen(L, '/dlm/R/lock', O_CREAT | O_NONBLOCK | $1) ? 'granted' : 'refused'" 2>/dev/null; }"#;
 
-#[test]
 #[needs(Fuse, Namespaces)]
+#[test]
 fn a_lock_excludes_the_other_nodes_of_a_lab() {
     let labs = Labs::of(User::Current);
     labs.up_fast("--nodes 2");
@@ -103,8 +103,8 @@ perl -e '$SIG{ALRM} = sub {}; alarm 1; open L, "+</dlm/R/lock" or print $!{EINTR
 { : <>/dlm/R/lock && test -e releasing && echo granted; } & : <>/dlm/R/other; touch release; wait => granted
 "#;
 
-#[test]
 #[needs(Fuse, Namespaces)]
+#[test]
 fn a_blocking_open_waits_for_the_other_node() {
     let labs = Labs::of(User::Current);
     labs.up_fast("--nodes 2");
@@ -117,8 +117,8 @@ fn a_blocking_open_waits_for_the_other_node() {
     assert!(holder.0.wait().unwrap().success());
 }
 
-#[test]
 #[needs(Fuse, Namespaces)]
+#[test]
 fn outside_a_lab_no_lock_is_granted_while_another_node_is_in_its_region() {
     require_sandbox(User::Current);
     let options = ["--mode=user", "--nodes=n1=127.0.0.1,n2=127.0.0.2", "--local=n1", "--region=R"];

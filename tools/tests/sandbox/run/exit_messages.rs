@@ -8,8 +8,8 @@ use crate::common::{TestEnv, User, program, require_file};
 
 const FALLBACK_MODES: [&str; 2] = ["never", "force"];
 
-#[test]
 #[needs(Fuse, Namespaces, "/usr/bin/script")]
+#[test]
 fn only_a_failure_on_a_terminal_shows_the_last_rejected_call() {
     require_sandbox(User::Current);
     require_file("/usr/bin/script");

@@ -66,8 +66,8 @@ for_each_user!(a_missing_interpreter_is_named, needs(Fuse, Namespaces));
 
 /// The node is already up when `uo2cb run` finds that the command does not exist. The node must leave its
 /// region cleanly, so that its peers see no failure.
-#[test]
 #[needs(Fuse, Namespaces)]
+#[test]
 fn node_leaves_cleanly_if_its_command_does_not_exist() {
     let user = User::Current;
     require_sandbox(user);
@@ -91,8 +91,8 @@ fn node_leaves_cleanly_if_its_command_does_not_exist() {
 }
 
 /// `Sandbox::run` forks, which is unsafe while another thread may hold a lock.
-#[test]
 #[needs(Namespaces)]
+#[test]
 fn library_refuses_to_start_a_sandbox_beside_other_threads() {
     use uo2cb_sandbox::{BootIdentity, Log, Net, Sandbox, TreeSource};
 

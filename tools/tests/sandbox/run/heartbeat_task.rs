@@ -17,8 +17,8 @@ fn disk_threads(daemon: u32) -> Vec<u32> {
     threads.filter(does_io).map(|thread| thread.file_name().to_str().unwrap().parse().unwrap()).collect()
 }
 
-#[test]
 #[needs(Fuse, Namespaces)]
+#[test]
 fn the_task_is_named_after_the_region_and_exits_with_it() {
     let user = User::Current;
     require_sandbox(user);

@@ -157,8 +157,8 @@ loaded | grep heartbeat => ocfs2_user_heartbeat=0
 modprobe -r ocfs2_user_heartbeat; modprobe ocfs2_disk_heartbeat; cat /sys/o2cb/heartbeat_mode => disk
 "#;
 
-#[test]
 #[needs(Fuse, Namespaces)]
+#[test]
 fn the_first_heartbeat_module_selects_the_mode() {
     check(User::Current, &[], HEARTBEAT_MODULES);
     check(User::Current, &["--heartbeat-mode=user"], "loaded | grep heartbeat => ocfs2_user_heartbeat=0");
@@ -169,8 +169,8 @@ fn the_first_heartbeat_module_selects_the_mode() {
     check(User::Current, &["--mainline"], rows);
 }
 
-#[test]
 #[needs(Fuse, Namespaces)]
+#[test]
 fn a_reloaded_tree_resolves_symlink_targets() {
     let rows = "
         modprobe ocfs2; mount -t configfs none /sys/kernel/config; echo $? => 0

@@ -32,8 +32,8 @@ fn trace_is_complete_after(delay: Duration) {
     assert_eq!(trace.matches(" syslog message ").count(), 5, "syslog messages: {trace}");
 }
 
-#[test]
 #[needs(Fuse, Namespaces)]
+#[test]
 fn run_delivers_the_whole_trace_to_a_slow_reader() {
     trace_is_complete_after(Duration::from_secs(3));
 }
@@ -46,8 +46,8 @@ fn run_does_not_kill_a_daemon_that_waits_for_the_reader() {
     trace_is_complete_after(Duration::from_secs(17));
 }
 
-#[test]
 #[needs(Fuse, Namespaces)]
+#[test]
 fn run_warns_if_the_disk_of_the_log_is_full() {
     require_sandbox(User::Current);
 

@@ -91,15 +91,15 @@ fn join_a_starting_sandbox(script: &str) {
     first.0.wait().unwrap();
 }
 
-#[test]
 #[needs(Fuse, Namespaces)]
+#[test]
 fn net_waits_for_a_process_that_has_only_forked() {
     join_a_starting_sandbox(r#"(read pid rest </proc/self/stat; echo $pid; read line; exec "$@"); exit"#);
 }
 
 /// `sh run` stands for a `uo2cb run` whose test for namespaces takes long.
-#[test]
 #[needs(Fuse, Namespaces)]
+#[test]
 fn net_does_not_mistake_the_namespace_probe_for_init() {
     join_a_starting_sandbox(
         r#"echo 'unshare --user --map-root-user --mount sh -c "echo $$; read line"; exec "$@"' >run

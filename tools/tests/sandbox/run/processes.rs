@@ -60,8 +60,8 @@ fn assert_stopped_process_is_not_disturbed(policy: &str) {
     assert_eq!(ok(&mut wrap_in_shell(script, run.env("UO2CB_FALLBACK", policy))), "1\n");
 }
 
-#[test]
 #[needs(Fuse, Namespaces)]
+#[test]
 fn a_stopped_process_of_the_caller_is_not_disturbed() {
     require_sandbox(User::Current);
     assert_stopped_process_is_not_disturbed("never");

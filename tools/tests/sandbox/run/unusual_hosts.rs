@@ -9,8 +9,8 @@ use crate::common::table::check_table;
 use crate::common::{TestEnv, User, for_each_user, ok, text, until};
 
 /// The uo2cb binary may be upgraded or rebuilt while a lab is running.
-#[test]
 #[needs(Fuse, Namespaces)]
+#[test]
 fn deleted_binary_is_available_in_the_sandbox() {
     require_sandbox(User::Current);
 

@@ -5,8 +5,8 @@ use std::os::unix::fs::symlink;
 
 use super::{CONFIGFS, Fixture};
 
-#[test]
 #[needs(Fuse)]
+#[test]
 fn every_path_into_the_tree_is_emulated() {
     let fixture = Fixture::without_python();
     let dir = fs::canonicalize(fixture.env.dir.path()).unwrap();
@@ -46,8 +46,8 @@ fn every_path_into_the_tree_is_emulated() {
     }
 }
 
-#[test]
 #[needs(Fuse)]
+#[test]
 fn other_paths_are_not_affected() {
     let fixture = Fixture::without_python();
     symlink("loop", fixture.env.path("loop")).unwrap();

@@ -31,8 +31,8 @@ fn check_while_stopped(fixture: &Fixture, rows: &[(&str, &str)]) {
     }
 }
 
-#[test]
 #[needs(Fuse)]
+#[test]
 fn stopped_daemon_does_not_block_statfs() {
     let fixture = Fixture::without_python();
     let rows = [

@@ -401,8 +401,8 @@ mod tests {
         agent.run(&task, [input, null(), null()]).unwrap()
     }
 
-    #[test]
     #[uo2cb_test_needs::needs(Unshare)]
+    #[test]
     fn input_is_consumed_only_if_the_command_reads() {
         Need::Unshare.require();
         let agent = agent();
@@ -419,8 +419,8 @@ mod tests {
         }
     }
 
-    #[test]
     #[uo2cb_test_needs::needs(Unshare)]
+    #[test]
     fn a_blocked_command_start_does_not_delay_other_commands() {
         Need::Unshare.require();
         let dir = tempfile::tempdir().unwrap();

@@ -135,8 +135,8 @@ fn deny_mount_setattr(command: &mut Command) {
     };
 }
 
-#[test]
 #[needs(Fuse, Namespaces)]
+#[test]
 fn disks_and_programs_below_run_stay_usable() {
     require_sandbox(User::Current);
 
