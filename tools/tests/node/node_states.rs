@@ -343,7 +343,8 @@ fn followers_outlast_a_reset_unless_it_removes_their_subject() {
         let child = cell.follow(command);
 
         if command.starts_with("call-fault") {
-            cell.env.fails("reset", 1, "the node has been reset, but the call fault");
+            let (_, errors) = cell.env.expect_exit("reset", 1);
+            assert_contains_all(&errors, &["the node has been reset, but the call fault"]);
         } else {
             cell.env.ok("reset");
         }
