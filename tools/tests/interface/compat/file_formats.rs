@@ -13,9 +13,9 @@ use crate::common::{TestEnv, User, expect_error, expect_exit, kill_and_wait, req
 use crate::interface::compat::{recorded, start_region};
 
 /// The commits of the releases, oldest first.
-const RELEASES: [&str; 16] = [
+const RELEASES: [&str; 17] = [
     "541cf0a", "5d85687", "6a0bab8", "9f5bc3a", "40476f5", "b2185e8", "6bc3b2f", "71314a9", "7afdd6c",
-    "74e7f2b", "e9ecbf8", "24b0fdf", "e245bd5", "2ced9f1", "b023d58", "962766b",
+    "74e7f2b", "e9ecbf8", "24b0fdf", "e245bd5", "2ced9f1", "b023d58", "962766b", "66264ea",
 ];
 const SECTOR: usize = 512;
 /// Since this release, newlines pad a fence record to `RECORD_BYTES`. The recordings omit them.
