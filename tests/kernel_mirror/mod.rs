@@ -70,7 +70,6 @@ fn user_heartbeat() {
     run_scenario("user", "play user");
 }
 
-#[uo2cb_test_needs::needs(Fuse)]
 #[test]
 #[ignore = "vm tier: needs QEMU"]
 fn disk_heartbeat() {
