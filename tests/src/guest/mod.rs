@@ -36,7 +36,7 @@ const INIT: &[u8] = include_bytes!("init.sh");
 /// - `rdrand` initializes the kernel's random number generator. Without that, the kernel would ignore the
 ///   `vmgenid` device.
 /// - `store-global-state=off` makes a restored guest resume, although it was stopped for the snapshot.
-const MACHINE_ARGUMENTS: &str = "-accel tcg -cpu qemu64,+rdrand -m 256M -smp 1 -nodefaults -no-reboot -display none \
+const MACHINE_ARGUMENTS: &str = "-accel tcg -cpu qemu64,+rdrand -m 384M -smp 1 -nodefaults -no-reboot -display none \
                                  -device vmgenid -global migration.store-global-state=off";
 /// The guest's kernel command line. On a loaded host the emulated timer is late, so `no_timer_check` disables
 /// the timer check at boot. The remaining arguments save CPU time. For example, `pci=noacpi` avoids
