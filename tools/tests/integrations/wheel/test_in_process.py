@@ -224,7 +224,9 @@ def test_it(prepared, node, repeat): pass
     # Only the disk heartbeat has a threshold.
     heartbeat = "" if "threshold" in change else "--heartbeat-mode user --region R"
     result = run_inside(pytester, f"run --nodes n1=127.0.0.1 --local n1 {heartbeat}")
-    result.assert_outcomes(passed=2 if is_undone else 1, errors=0 if is_undone else 1)
+    # The first test also fails if it has not used a call fault.
+    failed = int(change.endswith("@1')"))
+    result.assert_outcomes(passed=2 if is_undone else 1 - failed, failed=failed, errors=0 if is_undone else 1)
 
 
 def test_a_test_fails_if_its_fixture_was_erased(pytester):
