@@ -166,10 +166,12 @@ fn excuse<'a>(fence: &Fence, steps: impl Iterator<Item = &'a Fault>) -> Excuse {
 }
 
 /// Returns the fences that targeted a healthy node, each with its time since the start of the run. A node is
-/// healthy if no fault or other fence affected it within `grace_period` before the fence.
+/// healthy if no fault or other fence affected it within `grace_period` before the fence. A node may also fence
+/// itself if too few of the `nodes` are healthy for a quorum.
 pub(super) fn unprovoked_fences(
     outcome: &RunOutcome,
     fences: &[Fence],
+    nodes: u8,
     grace_period: Duration,
 ) -> Vec<(Duration, Fence)> {
     let offset_of = |fence: &Fence| fence.time.unix().saturating_sub(outcome.start_time);
@@ -178,17 +180,21 @@ pub(super) fn unprovoked_fences(
         let time = offset_of(fence);
         let is_recent = |begin: Duration, end: Duration| begin <= time && end + grace_period > time;
 
-        let follows_fault = outcome.steps.iter().any(|(begin, step)| {
-            is_fault(&step.fault)
-                && may_affect(&step.fault, fence.node)
-                && is_recent(*begin, end_of_effect(outcome, *begin, step))
-        });
-        let follows_fence = fences.iter().any(|other| {
-            other.node == fence.node
-                && other.time < fence.time
-                && is_recent(offset_of(other), offset_of(other))
-        });
-        if !follows_fault && !follows_fence {
+        let is_healthy = |node: &u8| {
+            let follows_fault = outcome.steps.iter().any(|(begin, step)| {
+                is_fault(&step.fault)
+                    && may_affect(&step.fault, *node)
+                    && is_recent(*begin, end_of_effect(outcome, *begin, step))
+            });
+            let follows_fence = fences.iter().any(|other| {
+                other.node == *node
+                    && other.time < fence.time
+                    && is_recent(offset_of(other), offset_of(other))
+            });
+            !follows_fault && !follows_fence
+        };
+        let has_quorum = || (1..=nodes).filter(is_healthy).count() > usize::from(nodes / 2);
+        if is_healthy(&fence.node) && (fence.by != fence.node || has_quorum()) {
             unprovoked.push((time, fence.clone()));
         }
     }
@@ -294,7 +300,7 @@ mod tests {
         let outcome = history(&steps("0s mount n2 V1\n0s pause n1 for 60s\n2s pause n2 for 3s"));
         let unprovoked = |fences: &[Fence]| {
             Vec::from_iter(
-                unprovoked_fences(&outcome, fences, ms(10_000)).iter().map(|(at, _)| at.as_millis()),
+                unprovoked_fences(&outcome, fences, 3, ms(10_000)).iter().map(|(at, _)| at.as_millis()),
             )
         };
 
@@ -304,6 +310,10 @@ mod tests {
 
         let fences = [fence(1, 3, 20_000), fence(1, 2, 21_000), fence(1, 3, 29_999), fence(1, 2, 31_000)];
         assert_eq!(unprovoked(&fences), [20_000, 21_000, 31_000]);
+
+        // n3 has a quorum again once n2 has recovered.
+        assert_eq!(unprovoked(&[fence(3, 3, 14_999)]), [0; 0]);
+        assert_eq!(unprovoked(&[fence(3, 3, 15_000)]), [15_000]);
     }
 
     #[test]
@@ -318,7 +328,7 @@ mod tests {
             let outcome = history(&steps(&format!("0s recover\n1s {fault}\n8s recover\n9s recover")));
 
             for (at, count) in [(end + 9_999, 0), (end + 10_000, 1)] {
-                let unprovoked = unprovoked_fences(&outcome, &[fence(1, 2, at)], ms(10_000));
+                let unprovoked = unprovoked_fences(&outcome, &[fence(1, 2, at)], 3, ms(10_000));
                 assert_eq!(unprovoked.len(), count, "unprovoked fences at {at} ms after {fault}");
             }
         }

@@ -499,7 +499,8 @@ impl<'a> Runner<'a> {
         self.outcome.steps.sort_by_key(|(at, _)| *at);
         let LabSnapshot { links, unlinks, regions, shortest_reboot, .. } = self.snapshot;
         let grace_period = FENCE_GRACE_PERIOD.max(self.check.detection_time() + self.check.boot_time() * 2);
-        self.outcome.unprovoked_fences = unprovoked_fences(&self.outcome, &self.outcome.fences, grace_period);
+        self.outcome.unprovoked_fences =
+            unprovoked_fences(&self.outcome, &self.outcome.fences, self.check.config.nodes, grace_period);
         self.outcome.duration = self.start_time.elapsed();
         self.outcome.delayed_calls = self.nodes.values().map(|node| node.slow.delayed_calls()).sum();
 
