@@ -155,7 +155,7 @@ pub fn restore_signals_in_children() {
 pub fn exhaust_descriptors(pid: i32) {
     use rustix::process::{Pid, Resource, Rlimit, prlimit};
 
-    // The standard streams fill this limit for good. It is not zero, because poll(2) accepts no more descriptors.
+    // The standard streams always fill this limit. It is not zero, because poll(2) rejects more descriptors than that.
     let limit = Some(3);
     prlimit(Pid::from_raw(pid), Resource::Nofile, Rlimit { current: limit, maximum: limit }).unwrap();
 }

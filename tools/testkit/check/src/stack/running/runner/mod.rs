@@ -362,7 +362,7 @@ impl<'a> Runner<'a> {
         }
     }
 
-    /// A stack with leases commonly fences nobody until it has held its own lease for a whole term. The minimizer moves
+    /// A stack with leases often fences no peer until it has held its own lease for a whole term. The minimizer moves
     /// steps to the start of the schedule, where they would then have no effect.
     fn await_first_leases(&mut self) -> Result<(), Abort> {
         let term = self.check.detection_time();
