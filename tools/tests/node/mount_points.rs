@@ -511,6 +511,21 @@ fn mount_errors_of_ordinary_users_suggest_a_fix() {
     fails(&mut command, 1, "add an entry for uid 3999999 to /etc/passwd");
 }
 
+/// Package managers such as conda install such a copy.
+#[test]
+#[ignore = "host tier: needs root, to switch to another user"]
+fn fusermount_without_setuid_is_passed_over_or_named() {
+    let env = TestEnv::for_nobody();
+    let copy = env.path("fusermount3");
+    ok(env.external("install").args(["--mode=755", "/usr/bin/fusermount3"]).arg(&copy));
+    let only_copy = env.dir.path().display().to_string();
+
+    fails(env.command("mount config").env("PATH", &only_copy), 1, "setuid");
+
+    ok(env.command("mount config").env("PATH", format!("{only_copy}:/usr/bin")));
+    env.ok("umount config");
+}
+
 /// A mock fails as fusermount3 does outside the directories that its AppArmor profile allows.
 #[test]
 #[ignore = "host tier: needs root, to switch to another user"]
