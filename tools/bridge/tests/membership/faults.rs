@@ -107,7 +107,7 @@ impl Sim {
         let other = 1 + node % all.len() as u32;
         let others = all.iter().copied().filter(|one| *one != node);
         let mut steps = Vec::new();
-        match self.rng.below(4) {
+        match self.rng.below(6) {
             // A node reboots before its fence.
             0 => {
                 steps.push((0, Fault::BreakDevice(self.rng.below(15 * SEC))));
@@ -141,6 +141,30 @@ impl Sim {
                 };
                 let end_time = if matches!(end, Fault::Heal) { 22 * SEC } else { 8 * SEC };
                 steps.extend([(4 * SEC, fault), (end_time, end)]);
+            }
+            // A stopped node joins while `node` is cut off. It is then cut off itself, and its witnesses reboot.
+            3 => {
+                steps.extend([(0, Fault::Stop(other, false)), (0, Fault::Standby(node, 15 * SEC))]);
+                steps.extend([(3 * SEC, Fault::Partition(1 << node)), (6 * SEC, Fault::Return(other))]);
+                steps.push((12 * SEC, Fault::Partition(1 << other)));
+                for peer in others.filter(|peer| *peer != other) {
+                    steps.extend([(12 * SEC, Fault::PowerOff(peer)), (15 * SEC, Fault::PowerOn(peer))]);
+                }
+                steps.push((28 * SEC, Fault::Heal));
+            }
+            // The stopped peers return while `node` is cut off, and fence it. The only member is then cut off itself.
+            4 => {
+                for peer in others {
+                    steps.extend([(0, Fault::Stop(peer, false)), (6 * SEC, Fault::Return(peer))]);
+                    if peer != other {
+                        steps.push((5 * SEC, Fault::Standby(peer, 17 * SEC)));
+                    }
+                }
+                steps.extend([
+                    (3 * SEC, Fault::Partition(1 << node)),
+                    (20 * SEC, Fault::Partition(1 << other)),
+                ]);
+                steps.push((32 * SEC, Fault::Heal));
             }
             // After a power failure, only one node boots at first.
             _ => {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use uo2cb_bridge::membership::{FencePolicy, Group, Incarnation, Input};
+use uo2cb_bridge::membership::{FencePolicy, Group, Incarnation, Input, Refusal};
 
 use crate::bridge::{Bridge, Membership};
 use crate::faults::{Fault, TOKEN_TIMEOUT};
@@ -87,7 +87,8 @@ impl Sim {
     }
 
     /// An administrator powers off the nodes outside the ring of `by`, which has no quorum. They confirm that to the
-    /// bridge or to Pacemaker, and then grant quorum. A bridge that is told of too few nodes must refuse.
+    /// bridge or to Pacemaker, and then grant quorum. They may first tell the bridge of too few nodes. If it accepts
+    /// that, they confirm only the rest.
     pub(crate) fn unblock(&mut self, by: u32) {
         let now = self.now;
         let is_ready = |bridge: &&Bridge| bridge.frozen_until < now && now > self.last_change + SEC;
@@ -99,31 +100,43 @@ impl Sim {
         }
 
         let ring_nodes = &self.engine.nodes[&by].ring_nodes;
-        let missing: BTreeSet<_> =
+        let mut unconfirmed: BTreeSet<_> =
             self.nodes.keys().copied().filter(|node| !ring_nodes.contains(node)).collect();
-        let is_partial = self.rng.chance(25);
-        let fenced: BTreeSet<_> = missing.into_iter().skip(is_partial.into()).collect();
-        for node in &fenced {
-            self.power_off(*node);
-            self.node(*node).fenced_in_history = Some(now);
+        let starts_partially = self.rng.chance(40);
+        if starts_partially {
+            let some = unconfirmed.iter().copied().skip(1).collect();
+            if self.power_off_and_confirm(id, &some).is_ok() {
+                unconfirmed.retain(|node| !some.contains(node));
+            }
+            if self.rng.chance(30) {
+                return;
+            }
         }
 
-        if is_partial || self.rng.chance(50) {
-            let result = self.bridge(id).unwrap().roster.confirm_without_quorum(instant(now), &fenced);
-            match result {
-                Ok(()) => self.observe_confirmation(by, &fenced),
-                Err(_) if is_partial => {}
-                Err(why) => {
-                    self.violation = Some(format!("n{by} refuses the confirmation of {fenced:?}: {why:?}"))
-                }
+        if starts_partially || self.rng.chance(50) {
+            if let Err(why) = self.power_off_and_confirm(id, &unconfirmed) {
+                self.violation = Some(format!("n{by} refuses the confirmation of {unconfirmed:?}: {why:?}"));
             }
-            fenced.iter().for_each(|node| self.node(*node).fenced_in_history = None);
         } else {
-            self.bridge(id).unwrap().knowledge.confirmed_to_pacemaker = fenced;
+            for node in &unconfirmed {
+                self.power_off(*node);
+                self.node(*node).fenced_in_history = Some(now);
+            }
+            self.bridge(id).unwrap().knowledge.confirmed_to_pacemaker = unconfirmed;
         }
-        if !is_partial {
-            self.schedule_within(2 * SEC, Event::Fault(Fault::ForceQuorum(by, now)));
+        self.schedule_within(2 * SEC, Event::Fault(Fault::ForceQuorum(by, now)));
+    }
+
+    fn power_off_and_confirm(&mut self, bridge: Incarnation, nodes: &BTreeSet<u32>) -> Result<(), Refusal> {
+        for node in nodes {
+            self.power_off(*node);
+            self.node(*node).fenced_in_history = None;
         }
+
+        let now = instant(self.now);
+        self.bridge(bridge).unwrap().roster.confirm_without_quorum(now, nodes)?;
+        self.observe_confirmation(bridge.node, nodes);
+        Ok(())
     }
 
     /// If no member knows of a fence of a node's storage, only that node's I/O errors can end its membership.
