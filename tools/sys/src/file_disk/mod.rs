@@ -3,6 +3,7 @@
 //! The sandbox serves it through FUSE, and the ptrace fallback intercepts the calls on it. Both apply the rules of
 //! [`OpenDisk`]. A node in a sandbox bypasses FUSE: with [`image_behind`], its direct I/O and its locks reach the image.
 
+mod caller;
 mod open_disk;
 
 use std::os::fd::AsFd;
@@ -10,6 +11,7 @@ use std::path::{Path, PathBuf};
 
 use rustix::fs::{CWD, OFlags};
 
+pub use self::caller::Caller;
 pub use self::open_disk::{Image, OpenDisk};
 use crate::mountinfo::{Device, Id, Mount, Mounts};
 use crate::statx;

@@ -5,11 +5,15 @@
 //! where its program believes that the file ends:
 //!
 //! - An extension zeroes the range from there, because only a program that expects a file extends it.
-//! - A write that skips data from there fails. A file would have zeros in the gap, and a disk would keep the data.
-//! - If a program has only truncated the disk, closing it fails. The truncation itself cannot fail, because dd(1)
-//!   truncates a regular file at its `seek=`.
+//! - A write that skips data from there keeps that data, as on a disk. It fails only if the gap is a hole of a file that
+//!   the program is reading: cp(1) skips such a hole on a regular file, but writes its zeros to a disk.
+//! - If a program has only truncated the disk, closing it fails. The truncation itself cannot fail, because programs
+//!   such as qemu-img(1) truncate a regular file before they fill it.
+//!
+//! dd(1) skips holes on a disk too, and succeeds there if it copies nothing. It works on its standard input and output,
+//! so neither of the two errors applies to those descriptors.
 
-use std::fs::File;
+use std::fs::{self, File};
 use std::io::{self, Read};
 use std::ops::Range;
 use std::os::unix::fs::FileExt;
@@ -18,16 +22,18 @@ use std::path::Path;
 use rustix::fs::{FallocateFlags, SeekFrom, seek};
 use rustix::io::Errno;
 
+use super::caller::Caller;
 use crate::error::warn;
 use crate::escape::escape_path;
+use crate::procfs::fd_path;
 
 const CHUNK_BYTES: u64 = 256 << 10;
 
 const CANNOT_RESIZE: &str =
     "a disk cannot be resized or truncated; to erase it, write zeros with `dd if=/dev/zero`";
 const CANNOT_APPEND: &str = "a disk cannot be appended to; write at an offset, as with `dd seek=N`";
-const SKIPS_DATA: &str = "a program has truncated this disk and then skipped old data, which a disk would keep; \
-    open it without truncation (`dd of=DISK conv=notrunc`, `1<>DISK`, mode r+b), or write the holes too (`cat`)";
+const SKIPS_HOLES: &str = "a program has skipped the holes of its source, where this disk keeps its old data; \
+    write the holes too (`cat`), or to keep the data, open the disk without truncation";
 
 /// The image of a file disk.
 #[derive(Clone, Copy)]
@@ -70,35 +76,50 @@ impl Image<'_> {
         io::copy(&mut File::open(source)?.take(size), &mut { self.file }).map(drop)
     }
 
-    /// The first chunk of `range` that has a byte other than zero.
-    fn find_data(self, range: Range<u64>) -> io::Result<Option<Range<u64>>> {
-        let mut start = range.start;
-        let mut chunk = Vec::new();
-        while start < range.end {
-            start = match seek(self.file, SeekFrom::Data(start)) {
-                Ok(data) if data < range.end => data,
-                Ok(_) | Err(Errno::NXIO) => break,
-                Err(errno) => return Err(errno.into()),
-            };
-
-            let end = range.end.min(start + CHUNK_BYTES);
-            chunk.resize((end - start) as usize, 0);
-            self.file.read_exact_at(&mut chunk, start)?;
-            if chunk.iter().any(|byte| *byte != 0) {
-                return Ok(Some(start..end));
-            }
-            start = end;
-        }
-        Ok(None)
+    /// Whether the disk is the standard output of `caller`. In the fallback, that descriptor refers to the image.
+    fn is_output_of(self, caller: Caller) -> bool {
+        caller.output().is_some_and(|output| {
+            output == self.disk || fs::read_link(fd_path(self.file)).is_ok_and(|image| output == image)
+        })
     }
 
     fn zero(self, mut range: Range<u64>) -> io::Result<()> {
-        while let Some(data) = self.find_data(range.clone())? {
+        while let Some(data) = find_data(self.file, range.clone())? {
             self.file.write_all_at(&vec![0; (data.end - data.start) as usize], data.start)?;
             range.start = data.end;
         }
         Ok(())
     }
+}
+
+/// The first chunk of `range` that has a byte other than zero.
+fn find_data(file: &File, range: Range<u64>) -> io::Result<Option<Range<u64>>> {
+    let mut start = range.start;
+    let mut chunk = Vec::new();
+    while start < range.end {
+        start = match seek(file, SeekFrom::Data(start)) {
+            Ok(data) if data < range.end => data,
+            Ok(_) | Err(Errno::NXIO) => break,
+            Err(errno) => return Err(errno.into()),
+        };
+
+        let end = range.end.min(start + CHUNK_BYTES);
+        chunk.resize((end - start) as usize, 0);
+        file.read_exact_at(&mut chunk, start)?;
+        if chunk.iter().any(|byte| *byte != 0) {
+            return Ok(Some(start..end));
+        }
+        start = end;
+    }
+    Ok(None)
+}
+
+/// Whether `caller` is reading a sparse file that has only zeros in `gap`.
+fn copies_hole(caller: Caller, gap: Range<u64>) -> bool {
+    caller.sparse_inputs().any(|input| {
+        input.metadata().is_ok_and(|found| found.len() > gap.end)
+            && matches!(find_data(&input, gap.clone()), Ok(None))
+    })
 }
 
 /// The state of one open file on a file disk.
@@ -109,6 +130,8 @@ pub struct OpenDisk {
     /// Whether the program has shortened the file with ftruncate(2).
     has_shortened: bool,
     has_written: bool,
+    /// Whether a write has skipped old data. An extension could then no longer make the disk look like a file.
+    has_skipped_data: bool,
 }
 
 impl OpenDisk {
@@ -118,13 +141,13 @@ impl OpenDisk {
     }
 
     /// Carries out ftruncate(2).
-    pub fn truncate(&mut self, image: Image<'_>, length: u64) -> io::Result<()> {
+    pub fn truncate(&mut self, image: Image<'_>, caller: Caller, length: u64) -> io::Result<()> {
         let size = image.size()?;
         if length > size {
             return Err(image.refuse_truncation());
         }
 
-        self.has_shortened |= length < self.end.unwrap_or(size);
+        self.has_shortened |= length < self.end.unwrap_or(size) && !image.is_output_of(caller);
         self.extend(image, length)?;
         self.end = Some(length);
         Ok(())
@@ -151,7 +174,13 @@ impl OpenDisk {
     }
 
     /// Call this before a write to the image. Returns how many of the `length` bytes fit on the disk.
-    pub fn prepare_write(&mut self, image: Image<'_>, offset: u64, length: u64) -> io::Result<u64> {
+    pub fn prepare_write(
+        &mut self,
+        image: Image<'_>,
+        caller: Caller,
+        offset: u64,
+        length: u64,
+    ) -> io::Result<u64> {
         if length == 0 {
             return Ok(0);
         }
@@ -161,8 +190,11 @@ impl OpenDisk {
         }
 
         if let Some(end) = self.end {
-            if image.find_data(end..offset)?.is_some() {
-                return Err(image.refuse(Errno::INVAL, SKIPS_DATA));
+            if find_data(image.file, end..offset)?.is_some() {
+                if copies_hole(caller, end..offset) {
+                    return Err(image.refuse(Errno::INVAL, SKIPS_HOLES));
+                }
+                self.has_skipped_data = true;
             }
             self.end = Some(end.max(offset + length));
         }
@@ -176,7 +208,11 @@ impl OpenDisk {
     }
 
     fn extend(&mut self, image: Image<'_>, length: u64) -> io::Result<()> {
-        if let Some(end) = self.end.filter(|end| *end < length) {
+        // qemu-img(1) creates an empty file by extending it to the length 0.
+        if let Some(end) = self.end.filter(|end| *end <= length) {
+            if self.has_skipped_data {
+                return Err(image.refuse(Errno::INVAL, SKIPS_HOLES));
+            }
             image.zero(end..length)?;
             self.end = Some(length);
             self.has_written = true;
@@ -190,6 +226,8 @@ mod tests {
     use super::*;
 
     const SIZE: u64 = 4 * CHUNK_BYTES;
+    /// No thread has this ID, so the caller has no descriptors.
+    const CALLER: Caller = Caller(0);
 
     /// A sparse image with data in its first and last bytes.
     fn create_image() -> File {
@@ -218,20 +256,20 @@ mod tests {
         let file = create_image();
         let mut open = OpenDisk::default();
 
-        assert_eq!(open.prepare_write(image(&file), SIZE - 2, 10).unwrap(), 2);
-        assert_eq!(errno(open.prepare_write(image(&file), SIZE, 10)), Some(Errno::NOSPC));
+        assert_eq!(open.prepare_write(image(&file), CALLER, SIZE - 2, 10).unwrap(), 2);
+        assert_eq!(errno(open.prepare_write(image(&file), CALLER, SIZE, 10)), Some(Errno::NOSPC));
     }
 
     #[test]
-    fn after_a_truncation_a_write_may_skip_only_zeros() {
+    fn after_a_write_has_skipped_data_an_extension_fails() {
         let file = create_image();
         let mut open = OpenDisk::default();
         open.truncate_at_open();
 
-        assert_eq!(errno(open.prepare_write(image(&file), 100, 1)), Some(Errno::INVAL));
-        assert_eq!(open.prepare_write(image(&file), 0, 4).unwrap(), 4);
-        assert_eq!(open.prepare_write(image(&file), SIZE - 4, 1).unwrap(), 1);
-        assert_eq!(errno(open.prepare_write(image(&file), SIZE - 1, 1)), Some(Errno::INVAL));
+        assert_eq!(open.prepare_write(image(&file), CALLER, 100, 1).unwrap(), 1);
+        assert_eq!(errno(open.truncate(image(&file), CALLER, SIZE)), Some(Errno::INVAL));
+        assert_eq!(&read(&file, 0), b"head");
+        assert_eq!(&read(&file, SIZE - 4), b"tail");
     }
 
     #[test]
@@ -239,10 +277,10 @@ mod tests {
         let file = create_image();
         let mut open = OpenDisk::default();
 
-        open.truncate(image(&file), 2).unwrap();
+        open.truncate(image(&file), CALLER, 2).unwrap();
         assert_eq!(&read(&file, 0), b"head");
 
-        open.truncate(image(&file), SIZE - 2).unwrap();
+        open.truncate(image(&file), CALLER, SIZE - 2).unwrap();
         assert_eq!(&read(&file, 0), b"he\0\0");
         assert_eq!(&read(&file, SIZE - 4), b"\0\0il");
         open.close(image(&file)).unwrap();
@@ -266,10 +304,10 @@ mod tests {
         let file = create_image();
         let mut open = OpenDisk::default();
 
-        open.truncate(image(&file), 100).unwrap();
+        open.truncate(image(&file), CALLER, 100).unwrap();
         assert_eq!(errno(open.close(image(&file))), Some(Errno::INVAL));
 
-        open.prepare_write(image(&file), 100, 1).unwrap();
+        open.prepare_write(image(&file), CALLER, 100, 1).unwrap();
         open.close(image(&file)).unwrap();
     }
 }

@@ -22,7 +22,7 @@ use rustix::io::Errno;
 use uo2cb_blockio::{AlignedBuf, Device as _, DirectFile, OpenError};
 use uo2cb_fusefs::{MountSpec, attach_for_all_users, default_attr};
 use uo2cb_sys::error::name_task_limit;
-use uo2cb_sys::file_disk::{Image, OpenDisk, SUBTYPE};
+use uo2cb_sys::file_disk::{Caller, Image, OpenDisk, SUBTYPE};
 use uo2cb_sys::procfs::{fd_path, read_text};
 use uo2cb_sys::statx;
 
@@ -201,7 +201,7 @@ impl Filesystem for FileDisk {
             (None, _) => Ok(()),
             (Some(_), None) => self.truncate_without_handle(request.pid()).map_err(Into::into),
             (Some(size), Some(handle)) => {
-                self.with_handle(handle, |rules, image, _| rules.truncate(image, size))
+                self.with_handle(handle, |rules, image, _| rules.truncate(image, Caller(request.pid()), size))
             }
         };
         match result {
@@ -243,7 +243,7 @@ impl Filesystem for FileDisk {
 
     fn write(
         &self,
-        _: &Request,
+        request: &Request,
         _: INodeNo,
         handle: FileHandle,
         offset: u64,
@@ -261,7 +261,7 @@ impl Filesystem for FileDisk {
             // The kernel writes the pages of a mapping back through any handle, so that handle's state does not apply.
             let is_mapped = write_flags.contains(WriteFlags::FUSE_WRITE_CACHE);
             let rules = if is_mapped { &mut OpenDisk::default() } else { rules };
-            let length = rules.prepare_write(image, offset, data.len() as u64)?;
+            let length = rules.prepare_write(image, Caller(request.pid()), offset, data.len() as u64)?;
             files.write(offset, &data[..length as usize], flags)
         });
         match result {

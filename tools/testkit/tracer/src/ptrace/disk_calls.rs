@@ -14,7 +14,7 @@ use std::path::Path;
 use libc::c_long;
 use rustix::fs::FallocateFlags;
 use rustix::io::Errno;
-use uo2cb_sys::file_disk::{Image, OpenDisk};
+use uo2cb_sys::file_disk::{Caller, Image, OpenDisk};
 
 use super::action::{Action, Args, Correction, Failure, Rewrite};
 use super::intercept::{Intercepted, errno_of};
@@ -152,6 +152,10 @@ impl DiskCall<'_> {
         if fitting == length { Ok(()) } else { Err(Errno::NOSPC.into()) }
     }
 
+    fn caller(&self) -> Caller {
+        Caller(self.call.lookup.tracee.0 as u32)
+    }
+
     /// Returns `None` for a descriptor through which the kernel refuses any change.
     fn writable(&self, fd: u64) -> Option<OpenFileInfo> {
         let file = OpenFileInfo::of(&self.call.lookup.tracee.link(fd as i32))?;
@@ -190,7 +194,7 @@ impl DiskCall<'_> {
         match (operation, number) {
             (Operation::Write { is_vector, offset }, _) => self.write(is_vector, offset, file),
             (Operation::Truncate, _) => {
-                self.with_state(|state, image| state.truncate(image, second))?;
+                self.with_state(|state, image| state.truncate(image, self.caller(), second))?;
                 Ok(Action::Return(0))
             }
             (_, libc::SYS_fallocate) => {
@@ -230,7 +234,11 @@ impl DiskCall<'_> {
 
     fn prepare_write(&self, appends: bool, offset: u64, length: u64) -> Result<u64, Failure> {
         self.with_state(|state, image| {
-            if appends { Err(image.refuse_append()) } else { state.prepare_write(image, offset, length) }
+            if appends {
+                Err(image.refuse_append())
+            } else {
+                state.prepare_write(image, self.caller(), offset, length)
+            }
         })
     }
 
