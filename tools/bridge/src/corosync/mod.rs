@@ -332,7 +332,7 @@ extern "C" fn on_node_change(
 extern "C" fn on_quorum_change(_: u64, quorate: u32, id: RingId, _: u32, _: *const u32) {
     let arrived = ARRIVED_NODES.take();
     if !arrived.is_empty() {
-        push_event(CorosyncEvent::Quorum(Input::Arrived(arrived)));
+        push_event(CorosyncEvent::Quorum(Input::Arrived(ring(id), arrived)));
     }
     push_event(CorosyncEvent::Quorum(Input::Quorum(ring(id), quorate != 0)));
 }

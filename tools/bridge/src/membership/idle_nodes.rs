@@ -8,15 +8,15 @@
 //! - **Otherwise they stay unverified until all bridges have answered.** A bridge that has had quorum elsewhere proves
 //!   that this node was fenced from its storage, or was wrongly confirmed as fenced.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 #[derive(Debug, Default)]
 pub(super) struct IdleNodes {
     known: BTreeSet<u32>,
     unverified: BTreeSet<u32>,
     /// The nodes that have stopped their bridges, and have stayed in this bridge's ring since. They have been in no
-    /// missed ring.
-    stopped_in_ring: BTreeSet<u32>,
+    /// missed ring. Each has the sequence number of the ring in which it has stopped, if that is known.
+    stopped_in_ring: BTreeMap<u32, Option<u64>>,
     /// The nodes that cannot have taken a region's member out of this ring: those that are idle, are in the ring, or
     /// have left it without a bridge.
     accounted: BTreeSet<u32>,
@@ -46,25 +46,32 @@ impl IdleNodes {
         self.stopped_in_ring.remove(&node);
     }
 
-    pub(super) fn on_clean_stop(&mut self, node: u32) {
+    pub(super) fn on_clean_stop(&mut self, node: u32, ring: Option<u64>) {
         self.insert(node);
-        self.stopped_in_ring.insert(node);
+        self.stopped_in_ring.insert(node, ring);
     }
 
     pub(super) fn on_new_ring(&mut self, nodes: &BTreeSet<u32>) {
         self.on_separation(|node| !nodes.contains(node));
+        self.stopped_in_ring.retain(|node, _| nodes.contains(node));
+    }
+
+    /// Records that `nodes` have entered the ring `seq`. That news can arrive after the news of a later stop.
+    pub(super) fn on_arrival(&mut self, seq: u64, nodes: &[u32]) {
+        self.on_separation(|node| nodes.contains(node));
+        self.stopped_in_ring.retain(|node, stopped_in| !nodes.contains(node) || *stopped_in >= Some(seq));
     }
 
     /// Records that the nodes for which `is_gone` holds have been in another ring.
-    pub(super) fn on_separation(&mut self, is_gone: impl Fn(&u32) -> bool) {
+    fn on_separation(&mut self, is_gone: impl Fn(&u32) -> bool) {
         self.has_lost_node |= self.stayed.iter().any(&is_gone);
         self.stayed.retain(|node| !is_gone(node));
-        self.stopped_in_ring.retain(|node| !is_gone(node));
     }
 
     /// Records that `node` has dropped out of the ring with its bridge.
     pub(super) fn on_bridge_lost(&mut self, node: u32) {
         self.on_separation(|other| *other == node);
+        self.stopped_in_ring.remove(&node);
         self.accounted.remove(&node);
     }
 
@@ -90,7 +97,7 @@ impl IdleNodes {
                 self.unverified.clear();
                 self.accounted.clear();
             }
-            self.known.clone_from(&self.stopped_in_ring);
+            self.known = self.stopped_in_ring.keys().copied().collect();
         }
 
         self.accounted.extend(nodes);

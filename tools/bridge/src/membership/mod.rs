@@ -167,9 +167,9 @@ pub enum Input {
         /// Whether the ring contains all nodes of the cluster.
         whole: bool,
     },
-    /// These nodes have come from other rings, even if they were also in the previous one. The report of the quorum
-    /// service follows.
-    Arrived(Vec<u32>),
+    /// These nodes have come into this ring from others, even if they were also in the previous one. The report of the
+    /// quorum service follows.
+    Arrived(Ring, Vec<u32>),
     /// A report from the quorum service. The flag is true if the ring is quorate.
     Quorum(Ring, bool),
     /// A message to the group, with the member that sent it. All members get all messages in the same order.

@@ -168,8 +168,8 @@ impl Roster {
                 self.idle.on_new_ring(&self.ring_nodes);
                 self.on_arrival(now, nodes.iter().filter(|node| !before.contains(node)));
             }
-            Input::Arrived(nodes) => {
-                self.idle.on_separation(|node| nodes.contains(node));
+            Input::Arrived(ring, nodes) => {
+                self.idle.on_arrival(ring.seq, nodes);
                 self.quorum = None;
                 self.on_arrival(now, nodes.iter());
             }
@@ -224,7 +224,7 @@ impl Roster {
             }
 
             if *how == Departure::Left {
-                self.idle.on_clean_stop(member.node);
+                self.idle.on_clean_stop(member.node, self.ring.map(|ring| ring.seq));
             } else if bridge.is_fenced {
                 self.idle.insert(member.node);
             } else {

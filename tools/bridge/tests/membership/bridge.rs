@@ -157,7 +157,7 @@ impl Sim {
             Event::Input(_, input) => inputs.push(input),
             Event::Quorum(_, arrived, ring, quorate) => {
                 *quorum = Some((ring, quorate));
-                inputs = vec![Input::Arrived(arrived), Input::Quorum(ring, quorate)];
+                inputs = vec![Input::Arrived(ring, arrived), Input::Quorum(ring, quorate)];
                 inputs.iter().for_each(|input| roster.handle(now, input));
             }
             Event::Report(_, from, report) => roster.on_report(now, from, report),

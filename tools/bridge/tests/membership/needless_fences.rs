@@ -43,14 +43,10 @@ impl Sim {
         left: &[(Member, Departure)],
         joined: &[(Member, bool)],
     ) {
-        let now = self.now;
         let Some(knowledge) = self.knowledge(node) else { return };
         for (member, _) in left.iter().filter(|(_, how)| *how == Departure::Left) {
             knowledge.idle.insert(member.node, "has stopped cleanly");
-            // The news of a recent arrival may follow, and then looks like a return after the stop.
-            if knowledge.arrivals.get(&member.node).is_none_or(|time| now >= time + NEWS_TIME) {
-                knowledge.stopped_companions.insert(member.node);
-            }
+            knowledge.stopped_companions.insert(member.node);
         }
         for (member, _) in joined {
             knowledge.idle.remove(&member.node);

@@ -27,7 +27,7 @@ impl Group {
                 self.on_ring(ring, nodes);
                 self.ring_has_all_nodes = whole;
             }
-            Input::Arrived(nodes) => {
+            Input::Arrived(_, nodes) => {
                 self.arrived_nodes.extend(nodes);
                 self.quorum = None;
             }

@@ -207,11 +207,27 @@ fn an_idle_node_stays_idle_during_a_crash_only_if_it_has_stayed_in_the_ring() {
         bridges.end(3, Departure::Left);
 
         bridges.end(2, Departure::NodeDown);
-        bridges.notify(&Input::Arrived(arrived));
+        bridges.notify(&Input::Arrived(Ring { seq: R1.seq + 4, ..R1 }, arrived));
         bridges.form_ring(&[1, 3], true);
 
         assert_eq!(bridges.blockers(), blockers);
     }
+}
+
+#[test]
+fn a_stop_counts_although_it_overtakes_the_news_of_the_arrival() {
+    let mut bridges = Bridges::new(&[1], &[1]);
+    bridges.form_ring(&[1], false);
+    let merged = Ring { seq: bridges.ring.0.seq + 4, ..R1 };
+    bridges.ring = (merged, vec![1, 3]);
+    bridges.notify(&members(&[1, 3], &[], &[(3, true)]));
+    bridges.notify(&ring(merged, &[1, 3]));
+
+    bridges.end(3, Departure::Left);
+    bridges.notify(&Input::Arrived(merged, vec![3]));
+    bridges.notify(&Input::Quorum(merged, true));
+
+    assert_eq!(bridges.blockers(), [2]);
 }
 
 #[test]
