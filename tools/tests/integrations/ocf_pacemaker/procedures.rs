@@ -26,6 +26,16 @@ const STOP_SERVICES: &str = "stop_pacemaker; stop_bridge_and_corosync";
 const BOTH: Expected = ("n1 n2", &["mounted with n1 n2"]);
 
 impl Cluster {
+    /// Waits until node `num` follows a DC that is still running. Pacemaker must have stopped on all earlier nodes.
+    fn wait_for_election(&mut self, num: usize) {
+        until_every(POLL_INTERVAL, &format!("n{num} has a DC"), || {
+            let dc = self.on(num, "crmadmin --dc_lookup --quiet --timeout 1s || true");
+            let state = self.on(num, &format!("crmadmin --status n{num} --timeout 1s || true"));
+            (num..=3).any(|running| dc.contains(&format!("n{running}")))
+                && (state.contains("S_IDLE") || state.contains("S_NOT_DC"))
+        });
+    }
+
     /// The fencer forgets its history when all nodes stop, so this asks the lab.
     #[track_caller]
     fn assert_no_node_was_killed(&self) {
@@ -136,6 +146,7 @@ fn a_node_is_removed_and_added_and_the_cluster_is_stopped() {
     cluster.expect_state("n3 is added", [N3_JOINED, N3_JOINED, ALL]);
 
     for num in 1..=3 {
+        cluster.wait_for_election(num);
         cluster.on(num, "stop_pacemaker");
     }
     for num in 1..=3 {
