@@ -5,13 +5,12 @@
 //! where its program believes that the file ends:
 //!
 //! - An extension zeroes the range from there, because only a program that expects a file extends it.
-//! - A write that skips data from there keeps that data, as on a disk. It fails only if the gap is a hole of a file that
-//!   the program is reading: cp(1) skips such a hole on a regular file, but writes its zeros to a disk.
+//! - A write that skips data from there keeps that data, as on a disk. For cp(1), it zeroes the gap instead, because cp
+//!   skips the holes of its source only on a regular file, and writes their zeros to a disk.
 //! - If a program has only truncated the disk, closing it fails. The truncation itself cannot fail, because programs
 //!   such as qemu-img(1) truncate a regular file before they fill it.
 //!
-//! dd(1) skips holes on a disk too, and succeeds there if it copies nothing. It works on its standard input and output,
-//! so neither of the two errors applies to those descriptors.
+//! dd(1) succeeds on a disk if it copies nothing. It truncates its standard output, so closing that never fails.
 
 use std::fs::{self, File};
 use std::io::{self, Read};
@@ -65,7 +64,7 @@ impl Image<'_> {
         self.refuse(Errno::NOSPC, CANNOT_APPEND)
     }
 
-    /// Carries out FICLONE as a copy. If that call failed, cp(1) would skip the holes of its source.
+    /// Carries out FICLONE as a copy, which includes the holes of the source.
     pub fn copy_from(self, source: &Path) -> io::Result<()> {
         let size = self.size()?;
         if !source.metadata().is_ok_and(|source| source.is_file() && source.len() <= size) {
@@ -112,14 +111,6 @@ fn find_data(file: &File, range: Range<u64>) -> io::Result<Option<Range<u64>>> {
         start = end;
     }
     Ok(None)
-}
-
-/// Whether `caller` is reading a sparse file that has only zeros in `gap`.
-fn copies_hole(caller: Caller, gap: Range<u64>) -> bool {
-    caller.sparse_inputs().any(|input| {
-        input.metadata().is_ok_and(|found| found.len() > gap.end)
-            && matches!(find_data(&input, gap.clone()), Ok(None))
-    })
 }
 
 /// The state of one open file on a file disk.
@@ -191,10 +182,11 @@ impl OpenDisk {
 
         if let Some(end) = self.end {
             if find_data(image.file, end..offset)?.is_some() {
-                if copies_hole(caller, end..offset) {
-                    return Err(image.refuse(Errno::INVAL, SKIPS_HOLES));
+                if caller.is_cp() {
+                    image.zero(end..offset)?;
+                } else {
+                    self.has_skipped_data = true;
                 }
-                self.has_skipped_data = true;
             }
             self.end = Some(end.max(offset + length));
         }
@@ -226,7 +218,7 @@ mod tests {
     use super::*;
 
     const SIZE: u64 = 4 * CHUNK_BYTES;
-    /// No thread has this ID, so the caller has no descriptors.
+    /// No thread has this ID, so /proc shows nothing of the caller.
     const CALLER: Caller = Caller(0);
 
     /// A sparse image with data in its first and last bytes.

@@ -127,8 +127,8 @@ perl -e 'open D, "+</dev/sdx"; truncate "/dev/sdx", 0 or print "refused"' 2>/dev
 perl -e 'open R, "/dev/sdx"; open D, ">/dev/sdx"; sysseek D, 3, 0; syswrite D, "D" or die'; head -c 7 /dev/sdx => oldData
 dd if=/dev/null of=/dev/sdx seek=1 status=none && head -c 7 /dev/sdx => oldData
 truncate -s 32K sparse; echo end >>sparse; dd if=sparse of=/dev/sdx conv=sparse status=none && head -c 7 /dev/sdx => oldData
-perl -e 'open S, "sparse"; open D, ">/dev/sdx"; sysseek D, 32768, 0; syswrite D, "end" or print "refused"' 2>/dev/null => refused
-perl -e 'open S, "sparse"; open D, ">/dev/sdx"; sysseek D, 40000, 0; syswrite D, "x" and print "written"' => written
+perl -e 'open S, "sparse"; open D, ">/dev/sdx"; sysseek D, 32768, 0; syswrite D, "end" or die'; head -c 7 /dev/sdx => oldData
+cp --reflink=never sparse /dev/sdx && cmp -n 32772 sparse /dev/sdx && printf olddata >/dev/sdx && echo equal => equal
 perl -e 'open D, ">/dev/sdx"; syswrite D, "new"; truncate D, 5; close D or die'; head -c 7 /dev/sdx | tr '\0' . => new..ta
 printf x | dd of="$(readlink -f /dev/sdx)" status=none; stat -c %s disk => 65536
 rm /dev/sdx 2>/dev/null || mv /dev/sdx /dev/shm/moved 2>/dev/null || stat -c %s disk /dev/sdx => 65536 65536
