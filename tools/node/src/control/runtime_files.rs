@@ -137,7 +137,7 @@ fn remove_stale_files(dir: &Path) {
 
 #[cfg(test)]
 mod tests {
-    use std::time::SystemTime;
+    use std::time::{Duration, SystemTime};
 
     use super::*;
 
@@ -192,5 +192,28 @@ mod tests {
         let kept = logs.iter().find(|log| is_generated_name(log, "log")).unwrap();
         let pid = kept.file_stem().unwrap().to_str().unwrap().parse().unwrap();
         assert_eq!(unused_socket_path(dir.path(), pid), at(&format!("{pid}-2.sock")));
+    }
+
+    #[test]
+    fn parallel_cleanups_keep_only_the_most_recent_logs() {
+        let dir = tempfile::tempdir().unwrap();
+        // These numbers exceed the maximum PID.
+        let log = |number: u64| dir.path().join(format!("{}.log", 5_000_000 + number));
+
+        for _ in 0..20 {
+            for number in 0..200 {
+                let time = SystemTime::UNIX_EPOCH + Duration::from_secs(number);
+                File::create(log(number)).unwrap().set_modified(time).unwrap();
+            }
+
+            std::thread::scope(|scope| {
+                for _ in 0..8 {
+                    scope.spawn(|| remove_stale_files(dir.path()));
+                }
+            });
+
+            assert_eq!(files_with_extension(dir.path(), "log").len(), MAX_OLD_LOGS);
+            assert!((0..200).rev().take(MAX_OLD_LOGS).all(|number| log(number).exists()));
+        }
     }
 }
