@@ -133,7 +133,11 @@ pub(super) fn open(device: &str) -> Result<DirectFile, Contents> {
         return Err(Contents::Unknown);
     }
 
-    DirectFile::open_to_read(&path(device)).map_err(|error| match error {
+    DirectFile::open_to_read(&path(device)).map_err(|error| contents_after_failed_open(&error))
+}
+
+fn contents_after_failed_open(error: &OpenError) -> Contents {
+    match *error {
         OpenError::Failed(Errno::NXIO | Errno::NODEV) => Contents::Offline,
         // A DRBD secondary refuses every open with EMEDIUMTYPE.
         OpenError::Failed(Errno::NOMEDIUM | Errno::MEDIUMTYPE) => Contents::Absent,
@@ -141,7 +145,7 @@ pub(super) fn open(device: &str) -> Result<DirectFile, Contents> {
             Contents::Absent
         }
         _ => Contents::Unknown,
-    })
+    }
 }
 
 /// Reads a device's volume and markers. Can hang.
@@ -242,4 +246,18 @@ fn devices_of(process: &Path) -> io::Result<Vec<String>> {
         }
     }
     Ok(devices)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_drbd_secondary_is_not_a_dead_disk() {
+        let after = |errno| contents_after_failed_open(&OpenError::Failed(errno));
+
+        assert!(matches!(after(Errno::MEDIUMTYPE), Contents::Absent));
+        assert!(matches!(after(Errno::NXIO), Contents::Offline));
+        assert!(matches!(after(Errno::IO), Contents::Unknown));
+    }
 }
