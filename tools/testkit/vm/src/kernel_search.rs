@@ -134,7 +134,10 @@ impl Kernel {
             }
         }
 
-        let roots = [path.parent().and_then(Path::parent), Some(Path::new("/"))];
+        // A package has its image in boot/ or in its module directory.
+        let is_package = |root: &&Path| MODULE_DIRS.iter().any(|dir| path.starts_with(root.join(dir)));
+        let package = path.ancestors().filter(is_package).last().or(path.ancestors().nth(2));
+        let roots = [package, Some(Path::new("/"))];
         let installed = |root: &Path| Self::installed(root, release.clone()).ok();
         Ok(match roots.into_iter().flatten().find_map(installed) {
             Some(kernel) => Self { image: image.into(), ..kernel },
@@ -310,15 +313,34 @@ mod tests {
     fn bare_image_is_assumed_to_have_everything_built_in() {
         let here = root(&["some/where/bzImage"]);
         let image = here.path().join("some/where/bzImage");
-        let mut content = vec![0; 0x400];
-        content[0x202..0x206].copy_from_slice(b"HdrS");
-        content[0x20e..0x210].copy_from_slice(&0x100_u16.to_le_bytes());
-        content[0x300..0x30d].copy_from_slice(b"9.9.9-x (me@h");
-        fs::write(&image, content).unwrap();
+        write_image(&image);
 
         let kernel = Kernel::for_machines(&[image], &["ocfs2"]).unwrap();
         assert_eq!(kernel.release(), "9.9.9-x");
         assert_eq!(kernel.modules.len(), 0);
+    }
+
+    #[test]
+    fn an_image_in_an_extracted_package_gets_its_modules() {
+        for dir in MODULE_DIRS {
+            let module = format!("{dir}/9.9.9-x/kernel/a.ko");
+            for image in ["boot/vmlinuz-9.9.9-x", &format!("{dir}/9.9.9-x/vmlinuz")] {
+                let here = root(&[image, &module]);
+                write_image(&here.path().join(image));
+
+                let kernel = Kernel::below(&here.path().join(image)).unwrap();
+                assert!(kernel.modules.contains_key("a"), "{image}");
+            }
+        }
+    }
+
+    /// Writes the header of a bzImage of the release 9.9.9-x.
+    fn write_image(path: &Path) {
+        let mut content = vec![0; 0x400];
+        content[0x202..0x206].copy_from_slice(b"HdrS");
+        content[0x20e..0x210].copy_from_slice(&0x100_u16.to_le_bytes());
+        content[0x300..0x30d].copy_from_slice(b"9.9.9-x (me@h");
+        fs::write(path, content).unwrap();
     }
 
     fn root(files: &[&str]) -> tempfile::TempDir {
