@@ -138,6 +138,21 @@ fn a_missing_kernel_is_reported_in_one_line() {
 
 #[test]
 #[ignore = "vm tier: needs QEMU"]
+fn a_kernel_without_modules_boots_until_it_lacks_a_driver() {
+    let mut files = fs::read_dir(kernel().join("boot")).unwrap().map(Result::unwrap);
+    let image = files.find(|file| file.file_name().to_string_lossy().starts_with("vmlinuz")).unwrap();
+    let env = TestEnv::new();
+    fs::copy(image.path(), env.path("bzImage")).unwrap();
+
+    let mut command = env.command("run --vm --kernel-image bzImage -- true");
+    let output = command.output().unwrap();
+
+    assert_eq!(output.status.code(), Some(125));
+    assert_contains_all(&text(&output.stderr), &["build the kernel with CONFIG_VIRTIO_PCI"]);
+}
+
+#[test]
+#[ignore = "vm tier: needs QEMU"]
 fn a_kernel_panic_is_reported_in_one_line() {
     let kernel = kernel();
     let env = TestEnv::owned_by_nobody();

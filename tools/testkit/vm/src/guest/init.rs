@@ -111,6 +111,11 @@ fn make_unwritable(dir: &Path) -> io::Result<()> {
 
 /// Loads the kernel modules of the initramfs, and removes their files.
 fn load_modules() -> io::Result<()> {
+    // The directory is missing if the kernel has all drivers built in.
+    if !fs::exists(MODULES_DIR)? {
+        return Ok(());
+    }
+
     let mut modules: Vec<_> = fs::read_dir(MODULES_DIR)?.flatten().map(|entry| entry.path()).collect();
     modules.sort();
 
