@@ -15,7 +15,7 @@ impl Caller {
         fs::read_link(format!("/proc/{}/fd/1", self.0)).ok()
     }
 
-    /// Whether the caller is cp(1). Its calls equal those of a program that updates single blocks of a disk.
+    /// Whether the caller is named cp. A program that updates single blocks of a disk makes the same calls.
     pub(super) fn is_cp(self) -> bool {
         procfs::name(self.0).is_some_and(|name| name == b"cp")
     }
