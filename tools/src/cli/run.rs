@@ -357,7 +357,7 @@ impl Run {
             },
             persistent_etc: None,
             data_dir: None,
-            has_fixed_pids: self.is_trial,
+            is_trial: self.is_trial,
             environment: Vec::new(),
         };
 

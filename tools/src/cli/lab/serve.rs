@@ -55,7 +55,7 @@ impl Serve {
             log: Log::new(Some(lab_dir.node_path(SERVICE, "log")), true),
             persistent_etc: None,
             data_dir: Some((lab_dir.node_path(SERVICE, "data"), data_dir.clone())),
-            has_fixed_pids: false,
+            is_trial: false,
             environment: vec![("UO2CB_DATA", data_dir.into()), ("UO2CB_NODES", names.join(" ").into())],
         };
 

@@ -111,7 +111,7 @@ fn library_refuses_to_start_a_sandbox_beside_other_threads() {
         log: Log::new(None, false),
         persistent_etc: None,
         data_dir: None,
-        has_fixed_pids: false,
+        is_trial: false,
         environment: Vec::new(),
     };
 

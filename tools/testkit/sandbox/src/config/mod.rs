@@ -51,7 +51,7 @@ pub struct Sandbox {
     /// A host directory for data that outlives the sandbox, and its path below the sandbox's /run.
     pub data_dir: Option<(PathBuf, PathBuf)>,
     /// Whether the processes get the same PIDs in every run, so that the runs' outputs can be compared.
-    pub has_fixed_pids: bool,
+    pub is_trial: bool,
     /// Additional environment variables for the command.
     pub environment: Environment,
 }

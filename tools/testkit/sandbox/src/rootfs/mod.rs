@@ -64,7 +64,7 @@ pub(crate) fn build(sandbox: &Sandbox, disks: &[Disk], program: &Path) -> io::Re
     let shared = paths_to_share(&named, disks);
     let host_mounts = HostMounts::open(&shared)?;
     let host_mount_table = HostMountTable::open()?;
-    let pid_offset = if sandbox.has_fixed_pids { None } else { PidOffset::choose() };
+    let pid_offset = if sandbox.is_trial { None } else { PidOffset::choose() };
     let disk_file_systems = file_disks::file_systems(disks)?;
 
     // Build the new root on top of /proc. This hides the host's /proc, which is the only host directory that
