@@ -50,7 +50,8 @@ pub struct Sandbox {
     pub persistent_etc: Option<PathBuf>,
     /// A host directory for data that outlives the sandbox, and its path below the sandbox's /run.
     pub data_dir: Option<(PathBuf, PathBuf)>,
-    /// Whether the processes get the same PIDs in every run, so that the runs' outputs can be compared.
+    /// Whether this is a run of `fail-each`. To make such runs comparable, their processes get the same PIDs, and the
+    /// project around the working directory is not shared.
     pub is_trial: bool,
     /// Additional environment variables for the command.
     pub environment: Environment,

@@ -107,7 +107,8 @@ impl InitialState {
 
         let mut shared = sandbox.shared_paths.clone();
         shared.push(sandbox.log.path.clone());
-        let files = SavedFiles::save(Path::new("/"), paths, &shared_paths::paths(&shared))?;
+        let files =
+            SavedFiles::save(Path::new("/"), paths, &shared_paths::paths(&shared, !sandbox.is_trial))?;
 
         let mounts = SavedMounts::save(modules_unloaded)?;
         let kind = SandboxKind::Namespaces {

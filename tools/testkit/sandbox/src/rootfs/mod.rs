@@ -61,7 +61,7 @@ pub(crate) fn build(sandbox: &Sandbox, disks: &[Disk], program: &Path) -> io::Re
     if sandbox.log.persistent {
         named.push(sandbox.log.path.clone());
     }
-    let shared = paths_to_share(&named, disks);
+    let shared = paths_to_share(sandbox, &named, disks);
     let host_mounts = HostMounts::open(&shared)?;
     let host_mount_table = HostMountTable::open()?;
     let pid_offset = if sandbox.is_trial { None } else { PidOffset::choose() };
@@ -169,8 +169,8 @@ pub(crate) fn build(sandbox: &Sandbox, disks: &[Disk], program: &Path) -> io::Re
 }
 
 /// The host paths that stay visible in the sandbox, given those that the user has `named`.
-fn paths_to_share(named: &[PathBuf], disks: &[Disk]) -> Vec<PathBuf> {
-    let mut shared = shared_paths::paths(named);
+fn paths_to_share(sandbox: &Sandbox, named: &[PathBuf], disks: &[Disk]) -> Vec<PathBuf> {
+    let mut shared = shared_paths::paths(named, !sandbox.is_trial);
     shared_paths::warn_if_cwd_is_private(&shared);
 
     // Do not share a host disk if the sandbox needs its path for a `--device` disk or partition. The host

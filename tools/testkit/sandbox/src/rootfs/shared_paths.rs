@@ -67,7 +67,7 @@ pub fn is_configfs_subsystem(path: &Path) -> bool {
 /// Returns the canonical paths to bind-mount from the host. The candidates are the `named` paths, the
 /// user's data directories and the caller's terminals. A candidate is returned only if it lies in a directory that is
 /// private to the sandbox. No returned path is below another.
-pub(crate) fn paths(named: &[PathBuf]) -> Vec<PathBuf> {
+pub(crate) fn paths(named: &[PathBuf], shares_project: bool) -> Vec<PathBuf> {
     let variables =
         ["HOME", "TMPDIR", "SSH_AUTH_SOCK"].into_iter().filter_map(env::var_os).map(PathBuf::from);
     // Include top-level symlinks, because on some distributions /home or /srv is a symlink into /var.
@@ -76,7 +76,8 @@ pub(crate) fn paths(named: &[PathBuf]) -> Vec<PathBuf> {
     let links = links.map(|entry| entry.path()).filter(|link| !is_system(link) && link.is_dir());
     let data =
         variables.chain(links).chain([VAR_TMP.into(), RUN_MEDIA.into()]).filter(|path| path.is_absolute());
-    let data = data.filter_map(|path| fs::canonicalize(path).ok()).chain(env::current_dir().map(project_dir));
+    let cwd = env::current_dir().map(|cwd| if shares_project { project_dir(cwd) } else { cwd });
+    let data = data.filter_map(|path| fs::canonicalize(path).ok()).chain(cwd);
     let mut paths: Vec<_> = data.filter(|path| can_be_data(path)).chain(named.iter().cloned()).collect();
     paths.extend(terminals::of_caller());
     paths.retain(|path| is_private(path));
@@ -139,7 +140,7 @@ impl HostMounts {
 
     /// Copies the mounts for a command that joins a running sandbox. Must be called on the host.
     pub fn open_for_join(named: &[PathBuf]) -> io::Result<Self> {
-        let mut paths = paths(named);
+        let mut paths = paths(named, true);
         warn_if_cwd_is_private(&paths);
         // Every sandbox already shares /var/tmp.
         paths.retain(|path| path != Path::new(VAR_TMP));

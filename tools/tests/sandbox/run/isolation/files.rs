@@ -6,7 +6,7 @@ use std::process::Command;
 
 use super::on_host;
 use crate::common::table::check_table;
-use crate::common::{User, for_each_user};
+use crate::common::{User, for_each_user, ok};
 use crate::sandbox::run::fixture::{require_root_sandbox, require_sandbox};
 
 /// A script that simulates a container with writable bind mounts in its system directories. The sources of
@@ -153,4 +153,19 @@ fn disks_and_programs_below_run_stay_usable() {
         let (_env, mut command) = User::Current.command(&[]);
         super::check_on_host(setup, command.env("UO2CB_FALLBACK", fallback), steps);
     }
+}
+
+#[test]
+#[ignore = "host tier: needs root, to mount in a mount namespace"]
+fn the_project_is_shared_except_under_fail_each() {
+    require_root_sandbox();
+
+    let host = r#"
+        mount -n -t tmpfs -o mode=755 none /usr/src; mkdir -p /usr/src/app/build; cd /usr/src/app/build
+        tool='test ! -e ../done && mkdir /sys/kernel/config/cluster/c && touch ../done'
+        "$1" fail-each -- sh -c "$tool" >&2 && ls ..
+        "$1" run -- sh -c "$tool" && ls .."#;
+    let (_env, command) = User::Current.command(&[]);
+
+    assert_eq!(ok(&mut on_host(host, &command)), "build\nbuild\ndone\n");
 }
