@@ -19,6 +19,9 @@ use crate::statx;
 /// The FUSE subtype of a file disk's mount.
 pub const SUBTYPE: &str = "uo2cb-disk";
 
+/// The sandbox's directory for each [`image_link`].
+pub const IMAGE_LINKS: &str = "/run/world/images";
+
 /// Whether `mount` is a file disk of a sandbox.
 pub fn is_file_disk(mount: &Mount) -> bool {
     mount.kind.strip_prefix("fuse.") == Some(SUBTYPE)
@@ -26,7 +29,7 @@ pub fn is_file_disk(mount: &Mount) -> bool {
 
 /// The sandbox's symlink to the image of the file disk whose mount has this device number.
 pub fn image_link(mount: Device) -> PathBuf {
-    Path::new("/run/world/images").join(mount.to_string())
+    Path::new(IMAGE_LINKS).join(mount.to_string())
 }
 
 /// If `file`, which `thread` has opened, is a file disk, returns a path to its image. Sends no FUSE request.

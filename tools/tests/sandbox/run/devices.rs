@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use super::fixture::{create_disk, require_sandbox};
+use super::fixture::{create_disk, require_sandbox, wrap_in_shell};
 use crate::common::labs::Labs;
 use crate::common::table::{check_rows, check_table};
 use crate::common::{User, for_each_user, ok, text};
@@ -155,6 +155,31 @@ fn the_image_remains_an_ordinary_file_at_its_own_path(user: User) {
     check_file_disk(user, OWN_PATH_ROWS);
 }
 for_each_user!(the_image_remains_an_ordinary_file_at_its_own_path, needs(Fuse, Namespaces));
+
+const IMAGE_NAME_ROWS: &str = r#"
+printf old >/dev/sdx; mv disk moved && head -c 3 /dev/sdx => old
+rm moved && printf new >/dev/sdx; head -c 3 /dev/sdx; wc -c </dev/sdx => new65536
+"#;
+
+fn the_disk_outlives_the_name_of_its_image(user: User) {
+    require_sandbox(user);
+    let (env, command) = user.command(&["--device", "disk=sdx"]);
+    create_disk(&env, user, 64 << 10);
+
+    check_table(command, IMAGE_NAME_ROWS);
+}
+for_each_user!(the_disk_outlives_the_name_of_its_image, needs(Fuse, Namespaces));
+
+fn the_disk_stays_if_the_host_removes_its_image(user: User) {
+    require_sandbox(user);
+    let (env, command) = user.command(&["--device", "disk=sdx"]);
+    create_disk(&env, user, 64 << 10);
+
+    let host = r#"mkfifo -m 666 started removed; (: <started; rm disk; : >removed) & "$@""#;
+    let rows = ": >started; : <removed; printf new >/dev/sdx; wc -c </dev/sdx => 65536";
+    check_table(wrap_in_shell(host, &command), rows);
+}
+for_each_user!(the_disk_stays_if_the_host_removes_its_image, needs(Fuse, Namespaces));
 
 /// The handler has no `SA_RESTART`, so it would interrupt any call that waits for the sandbox's init.
 const SIGNALED_WRITER: &str = r#"

@@ -1,9 +1,10 @@
 //! Puts the [file disks](uo2cb_sys::file_disk) into the sandbox's /dev.
 //!
-//! Each has two mounts on /dev/NAME. The lower one is the image, and the upper one is the file server's disk. Init
-//! keeps a descriptor of the lower one, through which a node opens the image under the disk's name.
+//! /dev/NAME is a mount of the file server. A detached tree has the image at the same path, and init keeps a descriptor
+//! of it, through which a node opens the image under the disk's name. The two cannot be stacked: the image would be a
+//! mount point, which the command could not remove, and whose removal on the host would unmount the disk.
 
-use std::fs::{self, File};
+use std::fs::File;
 use std::io;
 use std::os::fd::{AsRawFd, OwnedFd};
 use std::os::unix::fs::symlink;
@@ -11,14 +12,17 @@ use std::path::{Path, PathBuf};
 
 use rustix::fs::{AtFlags, CWD, OFlags, statat};
 use rustix::io::Errno;
-use uo2cb_sys::file_disk::{Image, image_link};
+use rustix::mount::{UnmountFlags, mount_move, open_tree, unmount};
+use uo2cb_sys::file_disk::{IMAGE_LINKS, Image, image_link};
 use uo2cb_sys::mountinfo::Device;
 use uo2cb_sys::procfs::fd_path;
 use uo2cb_sys::statx::{self, FileId};
 
 use super::{Disk, file_disk_server};
 use crate::file_server::{FileServer, FileSystem, INIT};
+use crate::paths::in_root;
 use crate::support::errors::errno;
+use crate::support::mount_helpers::{CLONE_TREE, create_mount_point, mount_tmpfs};
 use crate::support::seccomp_notify::{Call, Outcome};
 
 /// The kernel refuses this ioctl between two file systems before FUSE sees it, so it has to be intercepted.
@@ -35,31 +39,45 @@ pub(crate) fn file_systems(disks: &[Disk]) -> io::Result<Vec<FileSystem<'static>
     Ok(file_systems)
 }
 
+/// Moves the mount of the file `point` to the same path in a new tree.
+fn move_to_detached_tree(point: &Path) -> io::Result<OwnedFd> {
+    let scratch = Path::new(IMAGE_LINKS);
+    mount_tmpfs(scratch, "0755")?;
+    create_mount_point(&in_root(scratch, point), false)?;
+    mount_move(point, in_root(scratch, point))?;
+
+    let tree = open_tree(CWD, scratch, CLONE_TREE)?;
+    unmount(scratch, UnmountFlags::DETACH)?;
+    Ok(tree)
+}
+
 struct FileDisk {
     path: PathBuf,
     /// The FUSE file.
     id: FileId,
     /// An `O_PATH` descriptor.
     image: OwnedFd,
+    /// Keeps the path of `image`.
+    _tree: OwnedFd,
 }
 
 #[derive(Default)]
 pub(crate) struct FileDisks(Vec<FileDisk>);
 
 impl FileDisks {
-    /// Covers each image in /dev with its file system. Must be called in the new root.
+    /// Replaces each image in /dev with its file system. Must be called in the new root.
     pub(crate) fn install(disks: &[Disk], server: &mut FileServer) -> io::Result<Self> {
         let mut installed = Vec::new();
         for path in disks.iter().filter(|disk| disk.is_file()).map(Disk::path) {
-            let image = statx::open(CWD, &path, OFlags::empty())?;
+            let tree = move_to_detached_tree(&path)?;
+            let image = statx::open(CWD, in_root(&fd_path(&tree), &path), OFlags::empty())?;
             server.attach_in(Path::new("/"), &path)?;
 
             let id = FileId::at(CWD, &path)?;
             let link = image_link(Device { major: id.dev.0, minor: id.dev.1 });
-            fs::create_dir_all(link.parent().unwrap_or(&link))?;
             // The target is relative, so that it also works through /proc/PID/root.
             symlink(format!("../../../proc/{INIT}/fd/{}", image.as_raw_fd()), link)?;
-            installed.push(FileDisk { path, id, image });
+            installed.push(FileDisk { path, id, image, _tree: tree });
         }
         Ok(Self(installed))
     }
