@@ -181,6 +181,29 @@ fn the_disk_stays_if_the_host_removes_its_image(user: User) {
 }
 for_each_user!(the_disk_stays_if_the_host_removes_its_image, needs(Fuse, Namespaces));
 
+/// Leaves a process behind that has changed a mapping of the disk. The arguments are the numbers of mmap(2) and read(2).
+const MAPPING_WRITER: &str = r#"
+    ($mmap, $read) = @ARGV;
+    pipe DONE, WRITING;
+    if (fork) { close WRITING; <DONE>; exit }
+    open DISK, "+</dev/sdx" and open DATA, "data" or die;
+    $address = syscall $mmap, 0, 4096, 3, 1, fileno DISK, 0;
+    syscall $read, fileno DATA, $address, 3;
+    close WRITING;
+    sleep"#;
+
+fn a_mapping_of_a_remaining_process_reaches_the_image(user: User) {
+    require_sandbox(user);
+    let (env, mut command) = user.command(&["--device", "disk=sdx", "--", "perl", "-e", MAPPING_WRITER]);
+    create_disk(&env, user, 64 << 10);
+    env.write("data", "new");
+
+    ok(command.args([libc::SYS_mmap, libc::SYS_read].map(|number| number.to_string())));
+
+    assert_eq!(&env.read("disk")[..3], "new");
+}
+for_each_user!(a_mapping_of_a_remaining_process_reaches_the_image, needs(Fuse, Namespaces));
+
 /// The handler has no `SA_RESTART`, so it would interrupt any call that waits for the sandbox's init.
 const SIGNALED_WRITER: &str = r#"
     $SIG{CHLD} = sub { 1 while waitpid(-1, 1) > 0 };

@@ -39,6 +39,15 @@ pub(crate) fn file_systems(disks: &[Disk]) -> io::Result<Vec<FileSystem<'static>
     Ok(file_systems)
 }
 
+/// Writes what remaining processes have changed in their mappings to the images. Later, the file server would be killed
+/// along with those processes.
+pub(crate) fn write_back(disks: &[Disk]) {
+    for disk in disks.iter().filter(|disk| disk.is_file()) {
+        // FUSE writes all changed pages of a file when any of its descriptors is closed.
+        drop(File::open(disk.path()));
+    }
+}
+
 /// Moves the mount of the file `point` to the same path in a new tree.
 fn move_to_detached_tree(point: &Path) -> io::Result<OwnedFd> {
     let scratch = Path::new(IMAGE_LINKS);

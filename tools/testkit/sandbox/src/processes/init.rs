@@ -95,6 +95,7 @@ pub(crate) fn supervise(
     }
 
     disks::partitions::write_back(&disks);
+    disks::file_disks::write_back(&disks);
     disks.iter_mut().for_each(Disk::warn_of_partitions);
 
     // Report the command's exit to the parent process now. From then on, a repeated signal to the parent kills the
