@@ -43,7 +43,9 @@ fn all_nodes_are_down_once_they_have_stopped_their_disk_heartbeats() {
 #[test]
 fn umount_all_removes_the_mounts_of_its_killed_lab() {
     let labs = Labs::of(User::Current);
-    labs.ok("lab --dir killed up --nodes 2 --mode user");
+    labs.ok("lab --dir killed up --nodes 3 --mode user");
+    labs.ok("lab --dir killed kill 3");
+    labs.fails("umount killed/n3", "no uo2cb node of this user is mounted there");
     // A node that outlives its supervisor unmounts its trees.
     let supervisor = labs.status("killed").pid as i32;
     let mut processes = labs.processes("killed");
@@ -57,4 +59,5 @@ fn umount_all_removes_the_mounts_of_its_killed_lab() {
     assert_eq!(labs.mounts().len(), 6, "another job has removed the mounts");
     labs.ok("umount --all");
     assert!(!labs.has_mounts());
+    labs.ok("umount killed/n1 killed/n2.debug");
 }

@@ -61,6 +61,14 @@ pub fn own_stale_mounts() -> Vec<PathBuf> {
     points.into_iter().collect()
 }
 
+/// The record for the mount point `point` in its lab, unless a supervisor still manages that lab's nodes.
+fn record_in_killed_lab(point: &Path) -> Option<PathBuf> {
+    let lab = point.parent()?;
+    let is_for_point = |file: &PathBuf| file.parent().is_some_and(|dir| *file == path_for(dir, point));
+    let file = records_of_own_lab(lab.to_owned()).into_iter().find(is_for_point)?;
+    supervisors().iter().all(|(_, dir)| dir != lab).then_some(file)
+}
+
 /// If the last node on `dir` was killed or has self-fenced, returns its stale mounts. `stale` is the tree that is
 /// still mounted on `dir`, if any.
 ///
@@ -69,7 +77,8 @@ pub fn own_stale_mounts() -> Vec<PathBuf> {
 pub fn take_stale_mounts(dir: &Path, stale: Option<MountedTree>) -> Option<Vec<PathBuf>> {
     let point = stale.and_then(|tree| tree.point()).or_else(|| canonical(dir).ok())?;
     let mounts = Mounts::read().ok()?;
-    let files = private_runtime_dirs().iter().map(|dir| path_for(dir, &point)).collect();
+    let mut files: Vec<_> = private_runtime_dirs().iter().map(|dir| path_for(dir, &point)).collect();
+    files.extend(record_in_killed_lab(&point));
     let is_of_tree = |record: &NodeRecord| {
         let may_be = |tree: MountedTree, recorded: &TreeRecord| {
             recorded.device().is_none_or(|device| device == tree.device)
