@@ -1,18 +1,16 @@
 //! The rules by which a regular file acts as a disk.
 //!
-//! A program sees a regular file, so it may truncate the disk and then rely on zeros in what it does not write. A disk
-//! keeps its size and its data, however. So a truncation changes nothing at first, and each open file only records
-//! where its program believes that the file ends:
+//! A program sees a regular file, so it may truncate the disk. A disk keeps its size and its data, so the call succeeds
+//! and changes nothing. It cannot fail as on a disk, because programs check its result for a regular file. There are
+//! three exceptions:
 //!
-//! - An extension zeroes the range from there, because only a program that expects a file extends it.
-//! - A write that skips data from there keeps that data, as on a disk. For cp(1), it zeroes the gap instead, because cp
-//!   skips the holes of its source only on a regular file, and writes their zeros to a disk.
-//! - If a program has only truncated the disk, closing it fails. The truncation itself cannot fail, because programs
-//!   such as qemu-img(1) truncate a regular file before they fill it.
-//!
-//! dd(1) succeeds on a disk if it copies nothing. It truncates its standard output, so closing that never fails.
+//! - A program that empties the file with ftruncate(2) and then extends it, as qemu-img(1) does, relies on zeros. So
+//!   that range is zeroed.
+//! - cp(1) skips the holes of its source only on a regular file, and writes their zeros to a disk. So what it skips is
+//!   zeroed.
+//! - truncate(1) fails, because it would otherwise succeed without doing anything.
 
-use std::fs::{self, File};
+use std::fs::File;
 use std::io::{self, Read};
 use std::ops::Range;
 use std::os::unix::fs::FileExt;
@@ -24,15 +22,12 @@ use rustix::io::Errno;
 use super::caller::Caller;
 use crate::error::warn;
 use crate::escape::escape_path;
-use crate::procfs::fd_path;
 
 const CHUNK_BYTES: u64 = 256 << 10;
 
 const CANNOT_RESIZE: &str =
     "a disk cannot be resized or truncated; to erase it, write zeros with `dd if=/dev/zero`";
 const CANNOT_APPEND: &str = "a disk cannot be appended to; write at an offset, as with `dd seek=N`";
-const SKIPS_HOLES: &str = "a program has skipped the holes of its source, where this disk keeps its old data; \
-    write the holes too (`cat`), or to keep the data, open the disk without truncation";
 
 /// The image of a file disk.
 #[derive(Clone, Copy)]
@@ -75,13 +70,6 @@ impl Image<'_> {
         io::copy(&mut File::open(source)?.take(size), &mut { self.file }).map(drop)
     }
 
-    /// Whether the disk is the standard output of `caller`. In the fallback, that descriptor refers to the image.
-    fn is_output_of(self, caller: Caller) -> bool {
-        caller.output().is_some_and(|output| {
-            output == self.disk || fs::read_link(fd_path(self.file)).is_ok_and(|image| output == image)
-        })
-    }
-
     fn zero(self, mut range: Range<u64>) -> io::Result<()> {
         while let Some(data) = find_data(self.file, range.clone())? {
             self.file.write_all_at(&vec![0; (data.end - data.start) as usize], data.start)?;
@@ -116,32 +104,28 @@ fn find_data(file: &File, range: Range<u64>) -> io::Result<Option<Range<u64>>> {
 /// The state of one open file on a file disk.
 #[derive(Debug, Default)]
 pub struct OpenDisk {
-    /// Where the program believes that the file ends. `None` if it has not truncated the file.
+    /// The end of a file that the program has emptied, while it relies on zeros in what it adds.
     end: Option<u64>,
-    /// Whether the program has shortened the file with ftruncate(2).
-    has_shortened: bool,
-    has_written: bool,
-    /// Whether a write has skipped old data. An extension could then no longer make the disk look like a file.
-    has_skipped_data: bool,
+    is_cp: bool,
 }
 
 impl OpenDisk {
     /// Handles `O_TRUNC`, which a disk ignores.
-    pub fn truncate_at_open(&mut self) {
-        self.end = Some(0);
+    pub fn truncate_at_open(&mut self, caller: Caller) {
+        self.is_cp = caller.is_named("cp");
+        self.end = self.is_cp.then_some(0);
     }
 
     /// Carries out ftruncate(2).
     pub fn truncate(&mut self, image: Image<'_>, caller: Caller, length: u64) -> io::Result<()> {
-        let size = image.size()?;
-        if length > size {
+        if length > image.size()? || caller.is_named("truncate") {
             return Err(image.refuse_truncation());
         }
 
-        self.has_shortened |= length < self.end.unwrap_or(size) && !image.is_output_of(caller);
-        self.extend(image, length)?;
-        self.end = Some(length);
-        Ok(())
+        if length == 0 {
+            self.end = Some(0);
+        }
+        self.extend(image, length)
     }
 
     /// Call this before fallocate(2) on the image.
@@ -160,18 +144,11 @@ impl OpenDisk {
             }
             self.extend(image, range.end)?;
         }
-        self.has_written = true;
         Ok(())
     }
 
     /// Call this before a write to the image. Returns how many of the `length` bytes fit on the disk.
-    pub fn prepare_write(
-        &mut self,
-        image: Image<'_>,
-        caller: Caller,
-        offset: u64,
-        length: u64,
-    ) -> io::Result<u64> {
+    pub fn prepare_write(&mut self, image: Image<'_>, offset: u64, length: u64) -> io::Result<u64> {
         if length == 0 {
             return Ok(0);
         }
@@ -180,34 +157,19 @@ impl OpenDisk {
             return Err(Errno::NOSPC.into());
         }
 
-        if let Some(end) = self.end {
-            if find_data(image.file, end..offset)?.is_some() {
-                if caller.is_cp() {
-                    image.zero(end..offset)?;
-                } else {
-                    self.has_skipped_data = true;
-                }
-            }
-            self.end = Some(end.max(offset + length));
+        if self.is_cp {
+            self.extend(image, offset)?;
+            self.end = self.end.max(Some(offset + length));
+        } else {
+            self.end = None;
         }
-        self.has_written = true;
         Ok(length)
     }
 
-    /// The result of close(2).
-    pub fn close(&self, image: Image<'_>) -> io::Result<()> {
-        if self.has_shortened && !self.has_written { Err(image.refuse_truncation()) } else { Ok(()) }
-    }
-
     fn extend(&mut self, image: Image<'_>, length: u64) -> io::Result<()> {
-        // qemu-img(1) creates an empty file by extending it to the length 0.
-        if let Some(end) = self.end.filter(|end| *end <= length) {
-            if self.has_skipped_data {
-                return Err(image.refuse(Errno::INVAL, SKIPS_HOLES));
-            }
+        if let Some(end) = self.end.filter(|end| *end < length) {
             image.zero(end..length)?;
             self.end = Some(length);
-            self.has_written = true;
         }
         Ok(())
     }
@@ -248,58 +210,55 @@ mod tests {
         let file = create_image();
         let mut open = OpenDisk::default();
 
-        assert_eq!(open.prepare_write(image(&file), CALLER, SIZE - 2, 10).unwrap(), 2);
-        assert_eq!(errno(open.prepare_write(image(&file), CALLER, SIZE, 10)), Some(Errno::NOSPC));
+        assert_eq!(open.prepare_write(image(&file), SIZE - 2, 10).unwrap(), 2);
+        assert_eq!(errno(open.prepare_write(image(&file), SIZE, 10)), Some(Errno::NOSPC));
     }
 
     #[test]
-    fn after_a_write_has_skipped_data_an_extension_fails() {
+    fn an_extension_keeps_the_data_after_o_trunc() {
         let file = create_image();
         let mut open = OpenDisk::default();
-        open.truncate_at_open();
+        open.truncate_at_open(CALLER);
 
-        assert_eq!(open.prepare_write(image(&file), CALLER, 100, 1).unwrap(), 1);
-        assert_eq!(errno(open.truncate(image(&file), CALLER, SIZE)), Some(Errno::INVAL));
+        open.truncate(image(&file), CALLER, SIZE).unwrap();
+        assert_eq!(&read(&file, 0), b"head");
+    }
+
+    #[test]
+    fn an_extension_keeps_the_data_after_a_write() {
+        let file = create_image();
+        let mut open = OpenDisk::default();
+        open.truncate(image(&file), CALLER, 0).unwrap();
+
+        assert_eq!(open.prepare_write(image(&file), 100, 1).unwrap(), 1);
+        open.truncate(image(&file), CALLER, SIZE).unwrap();
         assert_eq!(&read(&file, 0), b"head");
         assert_eq!(&read(&file, SIZE - 4), b"tail");
     }
 
     #[test]
-    fn an_extension_zeroes_only_the_range_from_the_truncation() {
+    fn an_extension_of_an_emptied_file_zeroes_only_its_range() {
         let file = create_image();
         let mut open = OpenDisk::default();
 
-        open.truncate(image(&file), CALLER, 2).unwrap();
+        open.truncate(image(&file), CALLER, 0).unwrap();
         assert_eq!(&read(&file, 0), b"head");
 
         open.truncate(image(&file), CALLER, SIZE - 2).unwrap();
-        assert_eq!(&read(&file, 0), b"he\0\0");
+        assert_eq!(read(&file, 0), [0; 4]);
         assert_eq!(&read(&file, SIZE - 4), b"\0\0il");
-        open.close(image(&file)).unwrap();
     }
 
     #[test]
     fn an_allocation_is_an_extension_unless_it_keeps_the_size() {
         let file = create_image();
         let mut open = OpenDisk::default();
-        open.truncate_at_open();
+        open.truncate(image(&file), CALLER, 0).unwrap();
 
         open.prepare_allocation(image(&file), FallocateFlags::KEEP_SIZE, 0..100).unwrap();
         assert_eq!(&read(&file, 0), b"head");
 
         open.prepare_allocation(image(&file), FallocateFlags::empty(), 0..100).unwrap();
         assert_eq!(read(&file, 0), [0; 4]);
-    }
-
-    #[test]
-    fn a_truncation_without_a_write_fails_at_the_close() {
-        let file = create_image();
-        let mut open = OpenDisk::default();
-
-        open.truncate(image(&file), CALLER, 100).unwrap();
-        assert_eq!(errno(open.close(image(&file))), Some(Errno::INVAL));
-
-        open.prepare_write(image(&file), CALLER, 100, 1).unwrap();
-        open.close(image(&file)).unwrap();
     }
 }

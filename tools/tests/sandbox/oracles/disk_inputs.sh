@@ -6,6 +6,7 @@ umask 022
 head -c 8M /dev/urandom >old
 mkswap --quiet old
 
+: >empty
 head -c 1M /dev/urandom >dense
 head -c 9M /dev/urandom >large
 

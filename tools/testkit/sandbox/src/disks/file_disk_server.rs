@@ -152,7 +152,7 @@ impl FileDisk {
 
         let mut state = self.state.lock();
         match state.handles.values_mut().rfind(|handle| handle.opener == thread) {
-            Some(handle) if !is_truncate_call => handle.rules.truncate_at_open(),
+            Some(handle) if !is_truncate_call => handle.rules.truncate_at_open(Caller(thread)),
             _ => return Err(Image { file: &self.image, disk: &self.disk }.refuse_truncation()),
         }
         Ok(())
@@ -249,7 +249,7 @@ impl Filesystem for FileDisk {
 
     fn write(
         &self,
-        request: &Request,
+        _: &Request,
         _: INodeNo,
         handle: FileHandle,
         offset: u64,
@@ -267,7 +267,7 @@ impl Filesystem for FileDisk {
             // The kernel writes the pages of a mapping back through any handle, so that handle's state does not apply.
             let is_mapped = write_flags.contains(WriteFlags::FUSE_WRITE_CACHE);
             let rules = if is_mapped { &mut OpenDisk::default() } else { rules };
-            let length = rules.prepare_write(image, Caller(request.pid()), offset, data.len() as u64)?;
+            let length = rules.prepare_write(image, offset, data.len() as u64)?;
             files.write(offset, &data[..length as usize], flags)
         });
         match result {
@@ -296,10 +296,6 @@ impl Filesystem for FileDisk {
 
     fn fsync(&self, _: &Request, _: INodeNo, handle: FileHandle, _: bool, reply: ReplyEmpty) {
         reply_empty(reply, self.with_handle(handle, |_, image, _| image.file.sync_data()));
-    }
-
-    fn flush(&self, _: &Request, _: INodeNo, handle: FileHandle, _: LockOwner, reply: ReplyEmpty) {
-        reply_empty(reply, self.with_handle(handle, |rules, image, _| rules.close(image)));
     }
 
     fn release(

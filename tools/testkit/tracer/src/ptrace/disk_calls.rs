@@ -16,13 +16,13 @@ use rustix::fs::FallocateFlags;
 use rustix::io::Errno;
 use uo2cb_sys::file_disk::{Caller, Image, OpenDisk};
 
-use super::action::{Action, Args, Correction, Failure, Rewrite};
+use super::action::{Action, Args, Failure, Rewrite};
 use super::intercept::{Intercepted, errno_of};
 use super::syscall_table::{Offset, Operation};
 use super::tracee::{OpenFileInfo, Tracee};
 
 /// The calls on a descriptor that can change a disk. ioctl(2) does so only with one of the [`CLONE_REQUESTS`].
-pub(super) const DESCRIPTOR_CALLS: [c_long; 13] = [
+pub(super) const DESCRIPTOR_CALLS: [c_long; 12] = [
     libc::SYS_write,
     libc::SYS_writev,
     libc::SYS_pwrite64,
@@ -35,7 +35,6 @@ pub(super) const DESCRIPTOR_CALLS: [c_long; 13] = [
     libc::SYS_copy_file_range,
     libc::SYS_ioctl,
     libc::SYS_io_submit,
-    libc::SYS_close,
 ];
 /// The ioctl requests that share another file's data.
 pub(super) const CLONE_REQUESTS: [u32; 2] = [libc::FICLONE as u32, libc::FICLONERANGE as u32];
@@ -58,10 +57,6 @@ pub(super) struct OpenDisks(RefCell<HashMap<(Tracee, usize), OpenDisk>>);
 impl OpenDisks {
     pub(super) fn forget(&mut self, process: Tracee) {
         self.0.get_mut().retain(|(owner, _), _| *owner != process);
-    }
-
-    pub(super) fn is_empty(&self) -> bool {
-        self.0.borrow().is_empty()
     }
 }
 
@@ -123,17 +118,6 @@ impl DiskCall<'_> {
         }
     }
 
-    /// close(2) releases the descriptor even if it fails.
-    pub(super) fn close(&self) -> Action {
-        match self.writable(self.call.args[0]).map(|_| self.with_state(|state, image| state.close(image))) {
-            Some(Err(Failure::Errno(errno))) => {
-                let result = Correction::Return(-i64::from(errno.raw_os_error()) as u64);
-                Action::Rewrite(Rewrite { on_success: Some(result), ..Rewrite::default() })
-            }
-            _ => Action::Continue,
-        }
-    }
-
     /// Checks the `struct iocb` at `address`. An asynchronous write cannot be shortened.
     pub(super) fn submit(&self, address: u64) -> Result<(), Failure> {
         let [_, _, opcode_and_fd, buffer, count, offset] =
@@ -181,7 +165,7 @@ impl DiskCall<'_> {
             self.with_state(|state, _| {
                 *state = OpenDisk::default();
                 if flags & libc::O_TRUNC != 0 {
-                    state.truncate_at_open();
+                    state.truncate_at_open(self.caller());
                 }
                 Ok(())
             })?;
@@ -234,11 +218,7 @@ impl DiskCall<'_> {
 
     fn prepare_write(&self, appends: bool, offset: u64, length: u64) -> Result<u64, Failure> {
         self.with_state(|state, image| {
-            if appends {
-                Err(image.refuse_append())
-            } else {
-                state.prepare_write(image, self.caller(), offset, length)
-            }
+            if appends { Err(image.refuse_append()) } else { state.prepare_write(image, offset, length) }
         })
     }
 

@@ -41,7 +41,6 @@ pub(super) fn compile(has_shadow: bool, has_disks: bool) -> Vec<sock_filter> {
         let body = match (describe(number), condition(number)) {
             (None, _) => continue,
             (Some(call), _) if call.needs_shadow() && !has_shadow && !can_change_disk => continue,
-            (Some(Syscall::Close), _) if !has_disks => continue,
             (Some(Syscall::Denied(errno)), _) => vec![fail(errno)],
             (Some(_), None) => vec![ret(libc::SECCOMP_RET_TRACE)],
             (Some(_), Some((argument, comparison, operands))) => {

@@ -79,11 +79,6 @@ impl Intercepted<'_> {
             }
             Syscall::SetDumpable | Syscall::SignalReturn => Ok(Action::Continue),
             Syscall::IoSubmit => self.io_submit(),
-            Syscall::Close if self.open_disks.is_empty() => Ok(Action::Continue),
-            Syscall::Close => match self.lookup.descriptor(self.args[0] as i32)?.place {
-                Place::Disk(disk) => Ok(DiskCall { call: self, disk }.close()),
-                _ => Ok(Action::Continue),
-            },
             Syscall::Denied(errno) => Err(Errno::from_raw_os_error(errno).into()),
         }
     }
