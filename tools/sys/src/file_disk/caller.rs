@@ -9,6 +9,9 @@ pub struct Caller(pub u32);
 impl Caller {
     /// Only the name tells some programs from others that make the same calls, but expect a disk.
     pub(super) fn is_named(self, name: &str) -> bool {
-        procfs::name(self.0).is_some_and(|found| found == name.as_bytes())
+        // A worker thread may have a name of its own.
+        let status = procfs::read_text(format!("/proc/{}/status", self.0)).unwrap_or_default();
+        let process = procfs::field(&status, "Tgid").and_then(|pid| pid.parse().ok());
+        process.and_then(procfs::name).is_some_and(|found| found == name.as_bytes())
     }
 }

@@ -4,8 +4,7 @@
 //! and changes nothing. It cannot fail as on a disk, because programs check its result for a regular file. There are
 //! three exceptions:
 //!
-//! - A program that empties the file with ftruncate(2) and then extends it, as qemu-img(1) does, relies on zeros. So
-//!   that range is zeroed.
+//! - qemu-img(1) empties and extends only a regular file, and then relies on zeros. So that range is zeroed.
 //! - cp(1) skips the holes of its source only on a regular file, and writes their zeros to a disk. So what it skips is
 //!   zeroed.
 //! - truncate(1) fails, because it would otherwise succeed without doing anything.
@@ -122,7 +121,7 @@ impl OpenDisk {
             return Err(image.refuse_truncation());
         }
 
-        if length == 0 {
+        if length == 0 && caller.is_named("qemu-img") {
             self.end = Some(0);
         }
         self.extend(image, length)
@@ -182,6 +181,8 @@ mod tests {
     const SIZE: u64 = 4 * CHUNK_BYTES;
     /// No thread has this ID, so /proc shows nothing of the caller.
     const CALLER: Caller = Caller(0);
+    /// A file that qemu-img has emptied.
+    const EMPTIED: OpenDisk = OpenDisk { end: Some(0), is_cp: false };
 
     /// A sparse image with data in its first and last bytes.
     fn create_image() -> File {
@@ -227,8 +228,7 @@ mod tests {
     #[test]
     fn an_extension_keeps_the_data_after_a_write() {
         let file = create_image();
-        let mut open = OpenDisk::default();
-        open.truncate(image(&file), CALLER, 0).unwrap();
+        let mut open = EMPTIED;
 
         assert_eq!(open.prepare_write(image(&file), 100, 1).unwrap(), 1);
         open.truncate(image(&file), CALLER, SIZE).unwrap();
@@ -239,7 +239,7 @@ mod tests {
     #[test]
     fn an_extension_of_an_emptied_file_zeroes_only_its_range() {
         let file = create_image();
-        let mut open = OpenDisk::default();
+        let mut open = EMPTIED;
 
         open.truncate(image(&file), CALLER, 0).unwrap();
         assert_eq!(&read(&file, 0), b"head");
@@ -252,8 +252,7 @@ mod tests {
     #[test]
     fn an_allocation_is_an_extension_unless_it_keeps_the_size() {
         let file = create_image();
-        let mut open = OpenDisk::default();
-        open.truncate(image(&file), CALLER, 0).unwrap();
+        let mut open = EMPTIED;
 
         open.prepare_allocation(image(&file), FallocateFlags::KEEP_SIZE, 0..100).unwrap();
         assert_eq!(&read(&file, 0), b"head");

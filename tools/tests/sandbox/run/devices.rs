@@ -133,18 +133,18 @@ perl -e 'open D, "+</dev/sdx"; truncate D, 0; close D or die'; head -c 7 /dev/sd
 perl -e 'open D, "+</dev/sdx"; truncate D, $_ for 1, 5; close D or die'; head -c 7 /dev/sdx => olddata
 perl -e 'open D, ">/dev/sdx"; truncate D, 65536; syswrite D, "O"; close D or die'; head -c 7 /dev/sdx => Olddata
 perl -e 'open D, "+</dev/sdx"; truncate D, 0; sysseek D, 1, 0; syswrite D, "L"; truncate D, 5 or die'; head -c 7 /dev/sdx => OLddata
-perl -e 'open D, "+</dev/sdx"; truncate D, $_ for 0, 5; syswrite D, "new"; close D or die'; head -c 7 /dev/sdx | tr '\0' . => new..ta
+perl -e 'open D, "+</dev/sdx"; truncate D, $_ for 0, 5; syswrite D, "new"; close D or die'; head -c 7 /dev/sdx | tr '\0' . => newdata
 printf x | dd of="$(readlink -f /dev/sdx)" status=none; stat -c %s disk => 65536
 rm /dev/sdx 2>/dev/null || mv /dev/sdx /dev/shm/moved 2>/dev/null || stat -c %s disk /dev/sdx => 65536 65536
 umount /dev/sdx 2>/dev/null || grep -c /dev/sdx /proc/mounts => 0
 "#;
 
-fn a_truncation_keeps_the_data_unless_the_file_is_recreated(user: User) {
+fn a_truncation_keeps_the_data(user: User) {
     require_sandbox(user);
 
     check_file_disk(user, TRUNCATING_ROWS);
 }
-for_each_user!(a_truncation_keeps_the_data_unless_the_file_is_recreated, needs(Fuse, Namespaces));
+for_each_user!(a_truncation_keeps_the_data, needs(Fuse, Namespaces));
 
 const OWN_PATH_ROWS: &str = r#"
 printf old >/dev/sdx; truncate -s 0 disk; truncate -s 32K disk; tr -d '\0' </dev/sdx | wc -c => 0
