@@ -48,6 +48,8 @@ fn helper_command() -> io::Result<Command> {
 ///
 /// The caller must check where the mount was created. fusermount3 starts in `dir` but mounts by path, and
 /// that path may lead elsewhere by then.
+///
+/// fusermount3 inherits `dir`, so a lock on it lasts until the mount exists, even if this process is killed.
 pub(super) fn attach(dir: BorrowedFd<'_>, spec: MountSpec, options: &Options) -> io::Result<OwnedFd> {
     let mut command = helper_command()?;
     let (theirs, ours) = UnixStream::pair()?;
@@ -66,12 +68,14 @@ pub(super) fn attach(dir: BorrowedFd<'_>, spec: MountSpec, options: &Options) ->
     let socket = theirs.as_raw_fd();
     let prepare = move || {
         // SAFETY: both descriptors stay open until the helper has been spawned.
-        if unsafe { libc::fchdir(dir) != 0 || libc::fcntl(socket, libc::F_SETFD, 0) != 0 } {
+        if unsafe {
+            libc::fchdir(dir) != 0 || [dir, socket].iter().any(|fd| libc::fcntl(*fd, libc::F_SETFD, 0) != 0)
+        } {
             return Err(io::Error::last_os_error());
         }
         Ok(())
     };
-    // SAFETY: between fork and exec, the closure makes two system calls and allocates nothing.
+    // SAFETY: between fork and exec, the closure makes three system calls and allocates nothing.
     unsafe { command.pre_exec(prepare) };
 
     let begin = Instant::now();

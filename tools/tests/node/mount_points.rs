@@ -18,6 +18,7 @@ use rustix::mount::{MountFlags, UnmountFlags, mount, mount_remount, unmount};
 use uo2cb::protocol::{Status, View};
 use uo2cb_node::mountpoint;
 use uo2cb_test_support::create_executable;
+use uo2cb_test_support::poll::until;
 use uo2cb_test_support::restriction::Restriction;
 
 use crate::common::processes::KillOnDrop;
@@ -420,6 +421,30 @@ fn umount_all_removes_the_mounts_of_a_node_that_has_just_been_killed() {
         env.ok("umount --all");
         assert_eq!(env.mounts(), [] as [PathBuf; 0], "killed with {trees} trees");
     }
+}
+
+#[test]
+#[ignore = "host tier: needs root, to switch to another user"]
+fn umount_all_waits_for_the_fusermount_of_a_killed_node() {
+    let env = TestEnv::for_nobody();
+    // This wrapper mounts only when a process waits for the lock on the directory, or when `umount` has exited.
+    let wrapper = r#"#!/bin/sh
+        : >../started
+        until grep -q -e "-> FLOCK .*:$(stat -c %i .) " /proc/locks || [ -e ../exited ]; do sleep 0.01; done
+        trap ": >'${0%/*}/done'" EXIT
+        fusermount3 "$@""#;
+    create_executable::script(&env.path("wrapper"), wrapper);
+
+    let mut mount = env.command("mount config --foreground");
+    let node =
+        KillOnDrop(mount.env("FUSERMOUNT_PATH", env.path("wrapper")).stderr(Stdio::null()).spawn().unwrap());
+    until("the wrapper starts", || env.path("started").exists());
+    drop(node);
+
+    env.ok("umount --all");
+    env.write("exited", "");
+    until("the wrapper exits", || env.path("done").exists());
+    assert_eq!(env.mounts(), [] as [PathBuf; 0]);
 }
 
 #[needs(Fuse)]

@@ -12,7 +12,7 @@ use super::client::Client;
 use super::lab_discovery::{has_own_runtime_dir, records_of_own_lab, supervisors};
 use super::node_record::{EXTENSION, NodeRecord, TreeRecord, is_running, path_beside, path_for};
 use super::runtime_dir::{files_with_extension, private_runtime_dirs, sockets};
-use crate::mountpoint::{MountedTree, canonical, parallel_map};
+use crate::mountpoint::{MountedTree, canonical, parallel_map, wait_while_mounting};
 
 /// The stale mounts of the record's daemon. The parents of its mount points may have been renamed.
 fn stale_mounts_of(record: &NodeRecord, mounts: &Mounts) -> Vec<PathBuf> {
@@ -48,6 +48,12 @@ fn all_record_files() -> Vec<PathBuf> {
 
 /// The stale mounts that the nodes of this process's runtime directories, and of their labs, have left.
 pub fn own_stale_mounts() -> Vec<PathBuf> {
+    // The fusermount3 of a node that was killed during its start may still be mounting.
+    let trees = abandoned_records(all_record_files()).flat_map(|(_, record)| record.mounts);
+    let pending: BTreeSet<_> =
+        trees.filter(|tree| tree.device().is_none()).map(|tree| tree.point()).collect();
+    parallel_map(pending, wait_while_mounting);
+
     let mounts = Mounts::read().unwrap_or_default();
     let parents: BTreeSet<_> =
         mounts.iter().filter(|mount| mount.ours).filter_map(|mount| mount.point.parent()).collect();
