@@ -67,7 +67,7 @@ impl Sim {
 
     pub(crate) fn start(&mut self, node: u32) {
         let state = &self.nodes[&node];
-        if !state.powered || state.in_maintenance || state.bridge.is_some() {
+        if !state.powered || state.in_maintenance || state.is_bridge_disabled || state.bridge.is_some() {
             return;
         }
         if !self.engine.is_free(node, Channel::Bridges) {
@@ -87,8 +87,8 @@ impl Sim {
             last_report: (self.now, None),
             knowledge: Knowledge::default(),
         };
-        let state = self.node(node);
-        (state.bridge, state.is_fenced) = (Some(bridge), false);
+        self.reset_fenced_nodes_that_know_idle_nodes();
+        self.node(node).bridge = Some(bridge);
 
         self.log(|| format!("n{node} starts a bridge"));
         self.last_change = self.now;
@@ -99,16 +99,12 @@ impl Sim {
     }
 
     pub(crate) fn join_region(&mut self, id: Incarnation) {
-        self.reset_nodes_with_forgotten_fences();
         let (node, now) = (id.node, self.now);
         let Some(bridge) = self.bridge(id) else { return };
         let (is_frozen, quorum) = (bridge.frozen_until > now, bridge.quorum);
 
         let state = &self.nodes[&node];
-        // An administrator lifts a fence of the storage only when the node is back in the cluster.
-        let stays_fenced =
-            state.is_fenced && !state.fence_witness.is_some_and(|by| self.engine.same_ring(by.node, node));
-        let is_blocked = is_frozen || stays_fenced || state.stale_user.is_some() || now < state.standby_until;
+        let is_blocked = is_frozen || state.stale_user.is_some() || now < state.standby_until;
         if is_blocked || !self.engine.is_free(node, Channel::Region) {
             return self.schedule(SEC, Event::JoinRegion(id));
         }
@@ -126,7 +122,6 @@ impl Sim {
         self.boots.insert(incarnation, state.boot);
         let state = self.node(node);
         state.tree.clear();
-        state.is_fenced = false;
         state.bridge.as_mut().unwrap().membership = Some(Membership {
             group,
             link_ops: VecDeque::new(),
@@ -186,6 +181,10 @@ impl Sim {
             self.schedule(TICK, Event::Tick(id));
         }
         self.finish_call(bridge_id, actions);
+        if is_tick {
+            self.check_missed_ring(node);
+            self.deliver_late_confirmations(node);
+        }
     }
 
     fn answer_query(&mut self, id: Incarnation, may_have_changed: bool) {
@@ -294,7 +293,10 @@ impl Sim {
     /// The node is losing its own symlink. Its consumers may ignore that, unless the policy relies on them.
     fn leave_consumers_running(&mut self, node: u32) {
         let user = self.nodes[&node].tree.get(&node).copied().filter(|_| !self.is_fenced(node));
-        if let Some(user) = user.filter(|_| self.fence == FencePolicy::Confirm && self.rng.chance(40)) {
+        let Some(user) = user.filter(|_| self.fence == FencePolicy::Confirm) else { return };
+        if self.nodes[&node].has_stuck_consumer {
+            self.node(node).stale_user = Some(user);
+        } else if self.rng.chance(40) {
             self.node(node).stale_user = Some(user);
             self.schedule_within(20 * SEC, Event::Unmount(user));
         }

@@ -362,6 +362,7 @@ impl Sim {
             if is_final {
                 self.report_quorum(*node);
                 self.observe_quorum(*node);
+                self.record_missed_ring(*node);
             }
         }
     }

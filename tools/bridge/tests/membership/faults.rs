@@ -11,6 +11,8 @@ pub(crate) const TOKEN_TIMEOUT: Micros = 2200 * MS;
 
 /// The maximum delay until all nodes receive a fence confirmation.
 const MAX_CONFIRM_DELAY: Micros = SEC;
+/// Shorter than any time that a node gets to start its bridge.
+const CRASH_INTERVAL: Micros = 7 * SEC;
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Fault {
@@ -21,6 +23,11 @@ pub(crate) enum Fault {
     StartEngine(u32),
     FreezeEngine(u32),
     ThawEngine(u32),
+    /// Corosync crashes and restarts every few seconds, for as long as the node has a stuck consumer. The flag says
+    /// whether the bridge restarts too.
+    CrashLoop(u32, bool),
+    /// If the node gives up the region, its consumers continue until it is fenced.
+    StickConsumer(u32),
     KillBridge(u32),
     FreezeBridge(u32, Micros),
     /// A process that never sends anything joins the group on this node (true), or leaves it.
@@ -107,7 +114,7 @@ impl Sim {
         let other = 1 + node % all.len() as u32;
         let others = all.iter().copied().filter(|one| *one != node);
         let mut steps = Vec::new();
-        match self.rng.below(6) {
+        match self.rng.below(10) {
             // A node reboots before its fence.
             0 => {
                 steps.push((0, Fault::BreakDevice(self.rng.below(15 * SEC))));
@@ -166,6 +173,38 @@ impl Sim {
                 ]);
                 steps.push((32 * SEC, Fault::Heal));
             }
+            // A node fails twice, so that the confirmation of its first fence can arrive during the second failure.
+            5 => {
+                for start in [0, 22 * SEC] {
+                    steps.extend([(start, Fault::Partition(1 << node)), (start + 7 * SEC, Fault::Heal)]);
+                }
+            }
+            // A paused node is fenced. When it resumes, a new member is cut off, and the others have left or rebooted.
+            6 => {
+                steps.extend([(0, Fault::Standby(other, 9 * SEC)), (SEC, Fault::Pause(node, 17 * SEC))]);
+                steps.extend([(15 * SEC, Fault::Partition(1 << other)), (32 * SEC, Fault::Heal)]);
+                let (reboots, leave_time) = (self.rng.chance(40), [0, 14 * SEC][self.rng.below(2) as usize]);
+                for peer in others.filter(|peer| *peer != other) {
+                    steps.push((leave_time, Fault::Standby(peer, 22 * SEC - leave_time)));
+                    if reboots {
+                        steps.extend([(15 * SEC, Fault::PowerOff(peer)), (16 * SEC, Fault::PowerOn(peer))]);
+                    }
+                }
+            }
+            // A node keeps using the region after it has given up. It may have been the only member.
+            7 | 8 if self.lasting_fault.is_none() => {
+                steps.push((0, Fault::StickConsumer(node)));
+                if self.rng.chance(60) {
+                    steps.extend(others.map(|peer| (0, Fault::Standby(peer, 12 * SEC))));
+                }
+                if self.rng.chance(50) {
+                    self.lasting_fault = Some(Fault::CrashLoop(node, self.rng.chance(40)));
+                    steps.push((2 * SEC, self.lasting_fault.unwrap()));
+                } else {
+                    self.lasting_fault = Some(Fault::StickConsumer(node));
+                    steps.extend([(2 * SEC, Fault::Partition(1 << node)), (8 * SEC, Fault::Heal)]);
+                }
+            }
             // After a power failure, only one node boots at first.
             _ => {
                 steps.extend(all.iter().map(|one| (0, Fault::PowerOff(*one))));
@@ -214,6 +253,16 @@ impl Sim {
                 self.engine.state_mut(node).frozen = false;
                 5 * MS
             }
+            Fault::CrashLoop(node, restarts_bridge) => {
+                if self.nodes[&node].has_stuck_consumer {
+                    self.node(node).is_bridge_disabled = !restarts_bridge;
+                    self.schedule(0, Event::Fault(Fault::KillEngine(node)));
+                    self.schedule(500 * MS, Event::Fault(Fault::StartEngine(node)));
+                    self.schedule(CRASH_INTERVAL, Event::Fault(fault));
+                }
+                return;
+            }
+            Fault::StickConsumer(node) => return self.node(node).has_stuck_consumer = true,
             Fault::KillBridge(node) => return self.kill_bridge(node),
             Fault::SilentMember(node, joins) => return self.set_silent_member(node, joins),
             Fault::FreezeBridge(node, time) => return self.freeze_bridge(node, time),
@@ -263,6 +312,7 @@ impl Sim {
             }
             Fault::Fence(node) => {
                 self.power_off(node);
+                self.confirmed.extend(self.boots.keys().filter(|one| one.node == node));
                 for bridge in self.nodes.keys().copied().collect::<Vec<_>>() {
                     let after = self.rng.below(MAX_CONFIRM_DELAY);
                     self.schedule_input(after, bridge, Input::Fenced(node));
@@ -274,10 +324,13 @@ impl Sim {
             }
             Fault::HealAll => {
                 self.healed = true;
-                self.schedule(10 * SEC, Event::ReviewFences);
+                self.schedule(10 * SEC, Event::ResetFencedNodes);
                 for node in self.engine.nodes.keys().copied().collect::<Vec<_>>() {
                     self.power_on(node);
                     self.end_maintenance(node);
+                    if self.nodes[&node].stale_user.is_none() {
+                        self.end_lasting_fault(node);
+                    }
                     let state = self.engine.state_mut(node);
                     state.side = 0;
                     state.frozen = false;
@@ -315,6 +368,13 @@ impl Sim {
         if std::mem::take(&mut self.node(node).in_maintenance) {
             self.schedule(0, Event::Fault(Fault::StartEngine(node)));
             self.schedule_within(2 * SEC, Event::Start(node));
+        }
+    }
+
+    pub(crate) fn end_lasting_fault(&mut self, node: u32) {
+        self.node(node).has_stuck_consumer = false;
+        if std::mem::take(&mut self.node(node).is_bridge_disabled) {
+            self.schedule_within(3 * SEC, Event::Start(node));
         }
     }
 
@@ -363,9 +423,10 @@ impl Sim {
 
     pub(crate) fn power_off(&mut self, node: u32) {
         self.kill_engine(node);
+        self.end_lasting_fault(node);
         let state = self.nodes.get_mut(&node).unwrap();
         (state.powered, state.healthy, state.bridge) = (false, false, None);
-        (state.is_fenced, state.stale_user) = (false, None);
+        (state.is_fenced, state.fence_witness, state.stale_user) = (false, None, None);
         state.boot += 1;
         state.tree.clear();
         state.fence_requests.clear();

@@ -16,7 +16,7 @@ const GATHER_TIME: u64 = SEC;
 pub(crate) enum Device {
     /// The fenced node is powered off, and boots again later.
     Power,
-    /// The fenced node keeps running, but cannot write until it joins again.
+    /// The fenced node keeps running, but cannot write until it is reset.
     Storage,
 }
 
@@ -55,8 +55,10 @@ impl Sim {
         for target in members {
             self.request_fence(target, by);
         }
+        // No administrator helps `--fence-peer` with a lasting fault.
+        let is_impatient = (!is_automatic || self.lasting_fault.is_none()) && self.rng.chance(15);
         for absence in absences {
-            let is_due = now >= us(absence.awaited_until) || self.rng.chance(15);
+            let is_due = now >= us(absence.awaited_until) || is_impatient;
             let node = absence.incarnation.node;
             if !is_due || self.nodes[&by].fence_requests.contains(&absence.incarnation) {
                 continue;
@@ -139,24 +141,25 @@ impl Sim {
         Ok(())
     }
 
-    /// If no member knows of a fence of a node's storage, only that node's I/O errors can end its membership.
-    pub(crate) fn reset_members_with_unknown_fences(&mut self) {
+    /// The administrator resets the nodes whose storage is fenced. A fenced member must first give up by itself, if
+    /// another member knows of the fence.
+    pub(crate) fn reset_fenced_nodes(&mut self) {
         for node in self.nodes.keys().copied().collect::<Vec<_>>() {
             let witness = self.nodes[&node].fence_witness;
-            if self.is_fenced(node)
-                && self.is_using(node)
-                && witness.is_none_or(|by| self.membership(by).is_none())
-            {
+            let must_give_up = witness.is_some_and(|(fenced, by)| self.is_up(fenced) && self.is_up(by));
+            if self.is_fenced(node) && !must_give_up {
                 self.reboot(node);
             }
         }
     }
 
-    /// A node whose storage is fenced must be reset before the last bridge that knows of that stops.
-    pub(crate) fn reset_nodes_with_forgotten_fences(&mut self) {
-        for node in self.nodes.keys().copied().collect::<Vec<_>>() {
-            let witness = self.nodes[&node].fence_witness;
-            if self.is_fenced(node) && witness.is_none_or(|witness| self.owner(witness).is_none()) {
+    /// The manual demands the reset of a fenced node before another bridge starts, because that bridge would believe
+    /// the fenced node's list of idle nodes. All other fenced nodes keep running here.
+    pub(crate) fn reset_fenced_nodes_that_know_idle_nodes(&mut self) {
+        let all: Vec<_> = self.nodes.keys().copied().collect();
+        for &node in &all {
+            let knows_idle_nodes = |bridge: &Bridge| all.iter().any(|other| bridge.roster.is_idle(*other));
+            if self.is_fenced(node) && self.nodes[&node].bridge.as_ref().is_some_and(knows_idle_nodes) {
                 self.reboot(node);
             }
         }
@@ -189,9 +192,13 @@ impl Sim {
             return self.defer(thaw_time, Event::Confirm(target, by));
         }
 
+        if self.delays_confirmation(target, witness) {
+            return;
+        }
+
         self.call(witness, Event::Input(witness, Input::Fenced(target.node)));
-        if self.membership(target).is_some() || self.nodes[&target.node].fence_witness.is_none() {
-            self.node(target.node).fence_witness = Some(witness);
+        if self.is_up(target) {
+            self.node(target.node).fence_witness = Some((target, witness));
         }
     }
 
@@ -204,7 +211,6 @@ impl Sim {
         }
 
         self.fence(absence.node);
-        self.node(absence.node).fence_witness = Some(by);
         let now = instant(self.now);
         self.bridge(by).unwrap().roster.confirm_fence(now, absence);
         self.schedule(0, Event::Timeout(by));
@@ -227,9 +233,9 @@ impl Sim {
     fn fence(&mut self, node: u32) {
         match self.device {
             Device::Storage => {
+                self.end_lasting_fault(node);
                 let state = self.nodes.get_mut(&node).unwrap();
-                (state.is_fenced, state.fence_witness) = (state.bridge.is_some(), None);
-                state.stale_user = None;
+                (state.is_fenced, state.stale_user) = (true, None);
                 state.fence_requests.clear();
             }
             Device::Power => self.reboot(node),

@@ -113,7 +113,7 @@ impl Sim {
     }
 
     /// Whether the bridges in the ring of `node` have had time to exchange what they know.
-    fn is_informed(&self, node: u32) -> bool {
+    pub(crate) fn is_informed(&self, node: u32) -> bool {
         let bridges =
             self.engine.nodes[&node].ring_nodes.iter().filter_map(|other| self.nodes[other].bridge.as_ref());
         let since = bridges.map(|bridge| bridge.frozen_until).fold(self.last_change, Micros::max);

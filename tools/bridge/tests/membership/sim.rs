@@ -9,8 +9,10 @@ use uo2cb_test_support::rng::Rng;
 
 use crate::bridge::Bridge;
 use crate::corosync_model::Corosync;
-use crate::faults::Fault;
+use crate::faults::{Fault, HEAL_TIME};
 use crate::fencing::Device;
+use crate::late_confirmations::LateConfirmation;
+use crate::missed_rings::MissedRing;
 
 pub(crate) type Micros = u64;
 pub(crate) const MS: Micros = 1000;
@@ -52,7 +54,7 @@ pub(crate) enum Event {
     /// The fence device ends an attempt to end an absence in the roster of the second incarnation.
     FenceAbsent(Incarnation, Incarnation),
     /// Occurs periodically once all faults have been healed.
-    ReviewFences,
+    ResetFencedNodes,
 }
 
 #[derive(Default)]
@@ -75,10 +77,16 @@ pub(crate) struct Node {
     pub(crate) fences_peers: bool,
     /// The fences that this node has requested, and that have not completed.
     pub(crate) fence_requests: BTreeSet<Incarnation>,
-    /// Whether the node's storage is fenced.
+    /// Whether the node's storage is fenced. Only a reset ends that.
     pub(crate) is_fenced: bool,
-    /// The bridge or the membership that has received the confirmation of that fence.
-    pub(crate) fence_witness: Option<Incarnation>,
+    /// The incarnation that was up at that fence, and the member that has received the confirmation.
+    pub(crate) fence_witness: Option<(Incarnation, Incarnation)>,
+    pub(crate) late_confirmation: Option<LateConfirmation>,
+    pub(crate) missed_ring: Option<MissedRing>,
+    /// Whether only a fence stops the consumers, once the node has lost its own symlink.
+    pub(crate) has_stuck_consumer: bool,
+    /// Whether nothing restarts the bridge.
+    pub(crate) is_bridge_disabled: bool,
     /// When Pacemaker's history last recorded a fence of this node, unless it has been in a ring with others since.
     pub(crate) fenced_in_history: Option<Micros>,
 }
@@ -96,7 +104,9 @@ pub(crate) struct Sim {
     pub(crate) device: Device,
     /// Whether this run has only one fault.
     pub(crate) has_one_fault: bool,
-    /// The members just before that fault, if one of them must survive it.
+    /// The fault of this run that lasts until its node is fenced.
+    pub(crate) lasting_fault: Option<Fault>,
+    /// The members just before the only fault, if one of them must survive it.
     must_survive: Vec<Incarnation>,
     pub(crate) link_failure_percent: u64,
     /// The fence device fails until this time.
@@ -110,6 +120,8 @@ pub(crate) struct Sim {
     /// in `evicted` once another node has evicted it.
     pub(crate) was_up: BTreeSet<Incarnation>,
     pub(crate) evicted: BTreeSet<Incarnation>,
+    /// The incarnations whose fence has been confirmed.
+    pub(crate) confirmed: BTreeSet<Incarnation>,
     /// Whether all faults have been healed, so that all nodes must recover.
     pub(crate) healed: bool,
     pub(crate) traced: bool,
@@ -153,6 +165,7 @@ impl Sim {
             fence,
             device,
             has_one_fault,
+            lasting_fault: None,
             must_survive: Vec::new(),
             link_failure_percent,
             device_broken_until: 0,
@@ -161,6 +174,7 @@ impl Sim {
             last_change: 0,
             was_up: BTreeSet::new(),
             evicted: BTreeSet::new(),
+            confirmed: BTreeSet::new(),
             healed: false,
             traced: false,
             trace: Vec::new(),
@@ -192,10 +206,10 @@ impl Sim {
         }
     }
 
-    /// Runs the simulation until 60 s after the faults are healed. Then checks that every node's region has a
-    /// symlink for every node.
+    /// Runs the simulation until 60 s after the faults are healed, or twice as long if a fault lasts until its fence.
+    /// Then checks that every node's region has a symlink for every node.
     pub(crate) fn run(&mut self) -> Result<(), String> {
-        let end = crate::faults::HEAL_TIME + 60 * SEC;
+        let end = HEAL_TIME + if self.lasting_fault.is_some() { 120 * SEC } else { 60 * SEC };
         while let Some(((time, number), event)) = self.queue.pop_first() {
             if time > end {
                 break;
@@ -206,6 +220,10 @@ impl Sim {
             if let Some(violation) = self.violation.take() {
                 return Err(format!("{violation} at {time}"));
             }
+        }
+
+        if self.nodes.values().any(|state| state.has_stuck_consumer) {
+            return Err(format!("at the end no fence has ended {:?}", self.lasting_fault.unwrap()));
         }
         let all: Vec<_> = self.nodes.keys().copied().collect();
         for (node, state) in &self.nodes {
@@ -239,6 +257,9 @@ impl Sim {
             Event::JoinRegion(id) => self.join_region(id),
             Event::Unmount(incarnation) => {
                 self.node(incarnation.node).stale_user.take_if(|user| *user == incarnation);
+                if self.healed {
+                    self.end_lasting_fault(incarnation.node);
+                }
                 self.last_change = self.now;
             }
             Event::Fault(fault) => {
@@ -253,10 +274,9 @@ impl Sim {
             Event::Confirm(incarnation, by) => self.confirm_fence(incarnation, by),
             Event::Fence(incarnation, by) => self.complete_fence(incarnation, by),
             Event::FenceAbsent(absence, by) => self.complete_fence_of_absent(absence, by),
-            Event::ReviewFences => {
-                self.reset_nodes_with_forgotten_fences();
-                self.reset_members_with_unknown_fences();
-                self.schedule(20 * SEC, Event::ReviewFences);
+            Event::ResetFencedNodes => {
+                self.reset_fenced_nodes();
+                self.schedule(5 * SEC, Event::ResetFencedNodes);
             }
         }
     }
