@@ -105,7 +105,7 @@ impl ClusterGroup {
             is_first_join |= membership.group.first_join().is_some();
             if let Some(input) = self
                 .roster
-                .check_missing_members(now(), &name, &membership.group)
+                .check_missing_members(&name, &membership.group)
                 .or_else(|| self.roster.check_first_join(&name, &membership.group))
             {
                 region.handle(Some(input), nodes, reporter);

@@ -107,8 +107,7 @@ impl FenceConfirmation {
             return (!self.is_recent(nodes)).then_some(Err(why));
         }
 
-        let (mut submitted, mut was_awaited, mut has_rejoined, mut has_rebooted) =
-            (false, false, false, false);
+        let (mut submitted, mut was_awaited, mut has_rejoined) = (false, false, false);
         let mut live_targets = BTreeMap::new();
         for region in regions.values_mut().filter(|region| self.applies_to(region)) {
             let Some(membership) = region.membership() else { continue };
@@ -124,7 +123,6 @@ impl FenceConfirmation {
                 submitted = true;
             } else {
                 has_rejoined = true;
-                has_rebooted |= group.has_unconfirmed_reboot(node);
             }
         }
 
@@ -150,8 +148,7 @@ impl FenceConfirmation {
         if has_rejoined && self.is_recent(nodes) {
             return None;
         }
-        // The fence has rebooted the node, whose return has made the confirmation unnecessary.
-        Some(if has_rebooted { Ok(()) } else { Err(self.rejection_message(has_rejoined, listed.is_some())) })
+        Some(Err(self.rejection_message(has_rejoined, listed.is_some())))
     }
 
     fn submit_without_quorum(&self, bridge: &mut ConfirmationContext<'_>) -> Outcome {
@@ -190,9 +187,7 @@ impl FenceConfirmation {
     fn rejection_message(&self, has_rejoined: bool, is_in_node_list: bool) -> String {
         let name = &self.name;
         if has_rejoined {
-            format!(
-                "{name} has rejoined since it was last fenced; retry when `uo2cb bridge status` shows it as dead"
-            )
+            format!("{name} has rejoined since it was last fenced; if it fails again, fence it again")
         } else if !is_in_node_list {
             format!("{name}: no such node in the Corosync nodelist")
         } else {

@@ -30,9 +30,4 @@ impl Incarnation {
     pub(super) fn is_outside(self, boot: Boot) -> bool {
         self.boot().is_some_and(|own| own != boot)
     }
-
-    /// Whether the two incarnations are known to belong to different boots.
-    pub(super) fn has_other_boot_than(self, other: Self) -> bool {
-        other.boot().is_some_and(|boot| self.is_outside(boot))
-    }
 }

@@ -33,9 +33,6 @@ use super::{Boot, Departure, Group, Incarnation, Input, Member, PROOF_TIME, Ring
 
 /// How long a node has to start its bridge before it is fenced.
 const STARTUP_TIME: Duration = Duration::from_secs(30);
-/// How long a rebooted node still waits for the confirmation of a fence that the bridge cannot see or cancel. That fence
-/// would otherwise be likely to hit the node's next incarnation.
-const CONFIRMATION_TIME: Duration = Duration::from_secs(5);
 const MAX_CLEAN_LEAVES: usize = 256;
 
 /// What a bridge tells the others. It replaces that bridge's previous report.
@@ -427,17 +424,17 @@ impl Roster {
     }
 
     /// Returns an input for `group` if one of its missing members needs no fence. Call this after each input to either of
-    /// them, and at least once a second.
-    pub fn check_missing_members(&self, now: Instant, region: &str, group: &Group) -> Option<Input> {
+    /// them.
+    pub fn check_missing_members(&self, region: &str, group: &Group) -> Option<Input> {
         let proves_end = |bridge: &Bridge, incarnation: Incarnation| {
             let has_left = bridge
                 .report
                 .as_ref()
                 .is_some_and(|report| report.clean_leaves.contains(&incarnation.number));
             let boot = bridge.disclaimer(self.question, region).and_then(|report| report.boot);
-            let awaits_confirmation =
-                !group.fences_peers() && now < bridge.joined_at.after(CONFIRMATION_TIME);
-            has_left || boot.is_some_and(|boot| incarnation.is_outside(boot)) && !awaits_confirmation
+            // Where an operator fences, the confirmation would follow, and could hit the node's next failure.
+            let would_fence = group.fences_peers() && incarnation.node != self.own.node;
+            has_left || boot.is_some_and(|boot| incarnation.is_outside(boot)) && would_fence
         };
         let has_ended = |one: &Incarnation| self.bridges_of(one.node).any(|bridge| proves_end(bridge, *one));
 

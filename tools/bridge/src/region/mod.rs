@@ -568,9 +568,8 @@ impl ManagedRegion {
         let own = membership.group.incarnation().node;
         let awaited = membership.group.waits_for();
         if awaited.contains(&own) {
-            let hint = if membership.group.fence() == FencePolicy::Confirm && !membership.group.fences_peers()
-            {
-                format!(" (confirm it on another node with `uo2cb bridge fenced {}`)", name(&own))
+            let hint = if membership.group.fence() == FencePolicy::Confirm {
+                format!(" (without --fence-peer, run `uo2cb bridge fenced {}` there)", name(&own))
             } else {
                 String::new()
             };

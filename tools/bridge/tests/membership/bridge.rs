@@ -165,7 +165,7 @@ impl Sim {
             if group.poll_timeout().is_some_and(|due| due <= now) {
                 group.handle_timeout(now);
             }
-            let advice = roster.check_missing_members(now, REGION, group);
+            let advice = roster.check_missing_members(REGION, group);
             if let Some(input) = advice.or_else(|| roster.check_first_join(REGION, group)) {
                 group.handle(now, input);
             }

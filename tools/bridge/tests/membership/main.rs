@@ -19,7 +19,6 @@ use sim::Sim;
 
 /// The violations that the bridge still has.
 const OPEN_FAULTS: &[&str] = &[
-    "without a fence", // a late confirmation
     "missed a quorate ring",
     "linked an evicted incarnation", // a resumed node vouches for a join
     "no fence has ended",

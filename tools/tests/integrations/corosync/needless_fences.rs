@@ -21,6 +21,13 @@ fn start_cluster() -> Cluster {
     cluster
 }
 
+fn reboot(cluster: &mut Cluster, node: usize) {
+    cluster.lab_command(&format!("kill {node}"));
+    cluster.lab_command(&format!("start {node}"));
+    cluster.set_up_node(node);
+    cluster.wait_for_quorum();
+}
+
 fn stop(cluster: &mut Cluster, node: usize) {
     cluster.on(node, "kill $BRIDGE; wait $BRIDGE; kill $COROSYNC; wait $COROSYNC");
 }
@@ -33,14 +40,30 @@ fn a_reboot_replaces_a_fence_but_a_restart_of_the_bridge_does_not() {
     cluster.start_bridge_with(3, OPTIONS);
     cluster.wait_for_log(3, "not up yet: the other nodes are waiting for a fence of this node");
 
-    cluster.lab_command("kill 3");
-    cluster.lab_command("start 3");
-    cluster.set_up_node(3);
-    cluster.wait_for_quorum();
+    reboot(&mut cluster, 3);
     cluster.start_bridge_with(3, OPTIONS);
 
     cluster.wait_for_links(&[1, 2, 3], ALL_NODES);
-    assert_eq!(cluster.on(1, "uo2cb bridge fenced n3 2>&1"), "", "a late confirmation");
+    assert_contains_all(&cluster.on(1, "uo2cb bridge fenced n3 2>&1"), &["n3 has rejoined"]);
+}
+
+/// The option of the failed node does not count, because that bridge cannot fence its own node.
+#[test]
+#[ignore = "cluster tier: needs Corosync"]
+fn without_fence_peer_a_rebooted_node_waits_for_the_confirmation() {
+    let mut cluster = Cluster::start(User::Current, "confirm");
+    for node in 1..=3 {
+        cluster.start_bridge(node);
+    }
+    cluster.wait_for_links(&[1, 2, 3], ALL_NODES);
+
+    reboot(&mut cluster, 3);
+    cluster.start_idle_bridge(3, "--fence-peer /bin/false");
+    let join = cluster.on(3, "uo2cb bridge join R --timeout 8s 2>&1");
+    assert_contains_all(&join, &["waiting for a fence of this node", "`uo2cb bridge fenced n3`"]);
+
+    assert_eq!(cluster.on(1, "uo2cb bridge fenced n3 2>&1"), "");
+    cluster.wait_for_links(&[1, 2, 3], ALL_NODES);
 }
 
 #[test]

@@ -29,7 +29,6 @@ impl Group {
         // An awaited confirmation must last until this node has quorum again.
         self.fenced
             .retain(|one, at| now < at.after(FENCE_RETENTION_TIME) || self.awaiting_fence.contains_key(one));
-        self.confirmed_here.retain(|one| self.fenced.contains_key(one));
         let Some((_, quorate)) = self.ring() else { return };
         if !quorate {
             self.on_no_quorum();
@@ -138,9 +137,11 @@ impl Group {
 
         let others = self.members.iter().filter(|(member, _)| **member != self.own);
         let views: Vec<_> = others.filter_map(|(_, view)| view.as_ref()).collect();
+        // Only another member can have this node fenced. Without one, this node is in the position of any first member.
+        let is_own = |one: &Incarnation| one.node == self.own.node && self.fence == FencePolicy::Confirm;
         self.awaiting_fence.retain(|incarnation, since| {
             views.iter().any(|view| view.link_state(*incarnation) == Some(ReportedLink::Unfenced))
-                || !is_fenced(*incarnation, *since)
+                || !is_fenced(*incarnation, *since) && !is_own(incarnation)
         });
 
         let mut removed = Vec::new();

@@ -87,14 +87,6 @@ impl Group {
         self.links.get(&node).map(|link| (link.incarnation, self.fenced.contains_key(&link.incarnation)))
     }
 
-    /// Whether `node` has just rejoined after a reboot, without a confirmation on this node. One may still follow.
-    pub fn has_unconfirmed_reboot(&self, node: u32) -> bool {
-        let Some(link) = self.links.get(&node) else { return false };
-        let mut unconfirmed =
-            self.fenced.keys().filter(|one| one.node == node && !self.confirmed_here.contains(one));
-        unconfirmed.any(|earlier| earlier.has_other_boot_than(link.incarnation))
-    }
-
     /// The incarnations whose fence the driver should request.
     pub fn required_fences(&self) -> impl Iterator<Item = Incarnation> {
         let is_active = matches!(self.phase, Phase::Joining | Phase::Up) && self.proof_deadline.is_none();

@@ -39,7 +39,6 @@ impl Group {
                 for (incarnation, dead) in self.fence_targets(node) {
                     let applies = self.record_fence(incarnation, dead, now);
                     if applies {
-                        self.confirmed_here.insert(incarnation);
                         self.actions.push_back(Action::Send(Message::Fenced(incarnation, dead)));
                     }
                 }

@@ -51,8 +51,6 @@ pub struct Group {
     dead: BTreeSet<Incarnation>,
     /// Fence confirmations, with their arrival times. Each is kept for `FENCE_RETENTION_TIME`.
     fenced: BTreeMap<Incarnation, Instant>,
-    /// The entries of `fenced` that a client has confirmed on this node.
-    confirmed_here: BTreeSet<Incarnation>,
     /// The dead incarnations whose fence other members are waiting for, each with the time of the first
     /// report. An entry stays until the incarnation is fenced, even if the members that reported it have
     /// left.
@@ -143,7 +141,6 @@ impl Group {
             links: BTreeMap::new(),
             dead: BTreeSet::new(),
             fenced: BTreeMap::new(),
-            confirmed_here: BTreeSet::new(),
             awaiting_fence: BTreeMap::new(),
             may_have_unknown_members: false,
             outsiders: BTreeSet::new(),

@@ -246,6 +246,16 @@ fn a_confirmation_without_quorum_must_cover_all_missing_nodes() {
     assert_eq!(bridges.blockers(), [0; 0]);
 }
 
+/// Returns the group of node 1, which is joining while node 2 awaits the fence of `failed`.
+fn joining_after_failure(failed: Incarnation) -> Group {
+    let mut group = newcomer(FencePolicy::Confirm, &[1, 2, 3], &[1, 2]);
+    let links = vec![(incarnation(2), ReportedLink::Up), (failed, ReportedLink::Unfenced)];
+    let view =
+        View { ring: R1, number: incarnation(2).number, fence: FencePolicy::Confirm, links, dead: vec![] };
+    feed(&mut group, 0, Input::Message(member(2), Message::View(view)));
+    group
+}
+
 #[test]
 fn a_failed_member_needs_no_fence_only_after_a_reboot_that_leaves_the_region_unused() {
     let failed = Incarnation { node: 3, number: Boot(1).incarnation_number(7) };
@@ -260,21 +270,34 @@ fn a_failed_member_needs_no_fence_only_after_a_reboot_that_leaves_the_region_unu
         bridges.users.extend(is_used.then_some(3));
         bridges.boot = Boot(boot);
         bridges.start(3);
-
-        let mut group = newcomer(FencePolicy::Confirm, &[1, 2, 3], &[1, 2]).with_peer_fencing();
-        let links = vec![(incarnation(2), ReportedLink::Up), (failed, ReportedLink::Unfenced)];
-        let view = View {
-            ring: R1,
-            number: incarnation(2).number,
-            fence: FencePolicy::Confirm,
-            links,
-            dead: vec![],
-        };
-        feed(&mut group, 0, Input::Message(member(2), Message::View(view)));
+        let group = joining_after_failure(failed).with_peer_fencing();
 
         let expected = has_ended.then_some(Input::Ended(failed));
-        assert_eq!(bridges.local().check_missing_members(at_ms(0), "R", &group), expected);
+        assert_eq!(bridges.local().check_missing_members("R", &group), expected);
     }
+}
+
+#[test]
+fn only_a_bridge_that_would_fence_the_node_accepts_its_reboot() {
+    let mut bridges = Bridges::new(&[1, 2, 3], &[1, 2, 3]);
+    let before_reboot = |node| Incarnation { node, number: Boot(1).incarnation_number(7) };
+
+    let without_option = joining_after_failure(before_reboot(3));
+    assert_eq!(bridges.local().check_missing_members("R", &without_option), None);
+
+    let rebooted = joining_after_failure(before_reboot(1)).with_peer_fencing();
+    assert_eq!(bridges.local().check_missing_members("R", &rebooted), None);
+}
+
+#[test]
+fn a_node_stops_waiting_for_its_own_fence_when_the_last_member_leaves() {
+    let mut bridges = Bridges::new(&[1, 2, 3], &[1, 2, 3]);
+    let mut group = joining_after_failure(Incarnation { node: 1, number: 7 });
+    assert!(group.waits_for().contains(&1));
+
+    feed(&mut group, 0, members(&[1], &[(2, Departure::Left)], &[]));
+
+    assert_eq!(bridges.continue_join(&mut group), [0; 0]);
 }
 
 #[test]
