@@ -87,7 +87,7 @@ impl ClusterGroup {
         }
     }
 
-    /// Tells each region which of its missing members have ended, and which nodes block its first join.
+    /// Tells each region which of its failed members have rebooted, and which nodes block its first join.
     pub(super) fn poll(
         &mut self,
         regions: &mut BTreeMap<String, ManagedRegion>,
@@ -96,16 +96,12 @@ impl ClusterGroup {
     ) {
         let mut is_first_join = false;
         for region in regions.values_mut() {
-            for incarnation in region.clean_leaves.drain(..) {
-                self.roster.record_clean_leave(incarnation);
-            }
-
             let name = display_name(&region.name).to_string();
             let Some(membership) = region.membership() else { continue };
             is_first_join |= membership.group.first_join().is_some();
             if let Some(input) = self
                 .roster
-                .check_missing_members(&name, &membership.group)
+                .check_reboots(&name, &membership.group)
                 .or_else(|| self.roster.check_first_join(&name, &membership.group))
             {
                 region.handle(Some(input), nodes, reporter);

@@ -280,6 +280,19 @@ impl Bridge {
 
         for event in Corosync::take_events() {
             self.on_corosync_event(event);
+            self.forward_quorum();
+        }
+    }
+
+    /// Tells the regions of each ring that the roster has checked.
+    fn forward_quorum(&mut self) {
+        while let Some(input) = self.cluster.roster.poll_group_input() {
+            if let Input::Quorum(ring, quorate) = input {
+                self.quorum = Some((ring, quorate));
+            }
+            for region in self.regions.values_mut() {
+                region.handle(Some(input.clone()), &self.nodes, &self.reporter);
+            }
         }
     }
 
@@ -408,15 +421,8 @@ impl Bridge {
 
     fn on_corosync_event(&mut self, event: CorosyncEvent) {
         let (handle, input) = match event {
-            CorosyncEvent::Quorum(input) => {
-                if let Input::Quorum(ring, quorate) = input {
-                    self.quorum = Some((ring, quorate));
-                }
-                self.cluster.roster.handle(now(), &input);
-                for region in self.regions.values_mut() {
-                    region.handle(Some(input.clone()), &self.nodes, &self.reporter);
-                }
-                return;
+            CorosyncEvent::Quorum(report) => {
+                return self.cluster.roster.on_quorum_report(now(), &report, self.nodes.count);
             }
             CorosyncEvent::Ring(handle, ring, nodes) => {
                 if nodes.len() == 1 || nodes.iter().any(|node| self.nodes.name(*node).is_none()) {

@@ -21,7 +21,7 @@ use self::ffi::{
 };
 pub(super) use self::node_list::NodeList;
 use super::daemon_keepalive::BlockingCallGuard;
-use crate::membership::{Departure, Input, Member, Ring};
+use crate::membership::{Departure, Input, Member, QuorumReport, Ring};
 
 const CS_DISPATCH_ALL: c_int = 2;
 /// Requests a callback with the current quorum state.
@@ -42,8 +42,7 @@ pub(super) enum CorosyncEvent {
     Group(u64, Input),
     /// A new ring and its member nodes, for the group with this connection handle.
     Ring(u64, Ring, Vec<u32>),
-    /// An input from the quorum service, for all groups.
-    Quorum(Input),
+    Quorum(QuorumReport),
 }
 
 thread_local! {
@@ -329,10 +328,14 @@ extern "C" fn on_node_change(
     ARRIVED_NODES.with_borrow_mut(|nodes| nodes.extend(joined));
 }
 
-extern "C" fn on_quorum_change(_: u64, quorate: u32, id: RingId, _: u32, _: *const u32) {
+extern "C" fn on_quorum_change(_: u64, quorate: u32, id: RingId, count: u32, nodes: *const u32) {
+    // SAFETY: the library passes the array with its length.
+    let nodes = unsafe { slice_from_raw(nodes, count as usize) }.to_vec();
     let arrived = ARRIVED_NODES.take();
-    if !arrived.is_empty() {
-        push_event(CorosyncEvent::Quorum(Input::Arrived(ring(id), arrived)));
-    }
-    push_event(CorosyncEvent::Quorum(Input::Quorum(ring(id), quorate != 0)));
+    push_event(CorosyncEvent::Quorum(QuorumReport {
+        ring: ring(id),
+        is_quorate: quorate != 0,
+        nodes,
+        arrived,
+    }));
 }

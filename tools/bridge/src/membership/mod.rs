@@ -22,8 +22,8 @@
 //!    leaves the group. The other members then remove their links for it.
 //! 4. **Fail.** If a member disappears in any other way, the others mark its incarnation as dead and report
 //!    it in their views. They remove its link when it counts as fenced: its fence is confirmed, the
-//!    [`FencePolicy::Wait`] time has passed, a member that is up has no link for it, or the [`Roster`] proves that it
-//!    has ended.
+//!    [`FencePolicy::Wait`] time has passed, a member that is up has no link for it, or the [`Roster`] proves that its
+//!    node has rebooted.
 //!
 //! Each input first updates the group's state (`group/inputs.rs`). Then the same decisions run in a fixed
 //! order, whatever the input was (`group/decisions.rs`).
@@ -46,7 +46,8 @@
 //! - **Giving up is not a clean leave.** The local users of the region are notified that the node is down,
 //!   but they may still be writing. The other nodes therefore treat the node as dead.
 //! - **A node without quorum never declares other nodes dead.** It gives up the region instead. So does a node
-//!   that returns from a pause to a majority in which members are missing, unless they prove to have ended.
+//!   that has missed a quorate ring (`ring_history.rs`). A group learns of a ring's quorum only from the [`Roster`],
+//!   after that check, so such a node never acts on its outdated links.
 //! - **A joining node links itself last**, after all other members have linked it and no fence is
 //!   outstanding. If no other member is up, the joining node cannot know whether a node outside the ring is
 //!   still up. With [`FencePolicy::Wait`], it waits long enough for that node to give up. With [`FencePolicy::Confirm`],
@@ -57,6 +58,7 @@ mod group;
 mod idle_nodes;
 mod lease;
 mod message;
+mod ring_history;
 mod roster;
 #[cfg(test)]
 mod tests;
@@ -80,6 +82,19 @@ pub struct Ring {
     pub node: u32,
     /// The sequence number, which increases with each ring.
     pub seq: u64,
+}
+
+/// A report from the quorum service.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct QuorumReport {
+    /// The current ring.
+    pub ring: Ring,
+    /// Whether the ring is quorate.
+    pub is_quorate: bool,
+    /// The ring's nodes.
+    pub nodes: Vec<u32>,
+    /// The nodes that have come from other rings since the last report, even if they were also in the previous ring.
+    pub arrived: Vec<u32>,
 }
 
 /// A process in a group, as identified by the cluster engine.
@@ -167,16 +182,15 @@ pub enum Input {
         /// Whether the ring contains all nodes of the cluster.
         whole: bool,
     },
-    /// These nodes have come into this ring from others, even if they were also in the previous one. The report of the
-    /// quorum service follows.
-    Arrived(Ring, Vec<u32>),
-    /// A report from the quorum service. The flag is true if the ring is quorate.
+    /// The [`Roster`] has checked this ring. The flag is true if the ring is quorate.
     Quorum(Ring, bool),
+    /// The other nodes may have formed a quorate ring without this one. Precedes the `Quorum` of the current ring.
+    MissedRing,
     /// A message to the group, with the member that sent it. All members get all messages in the same order.
     Message(Member, Message),
     /// A node's fence is confirmed.
     Fenced(u32),
-    /// The [`Roster`] has proof that this incarnation has ended, so it needs no fence.
+    /// The [`Roster`] has proof that this incarnation's node has rebooted, so it needs no fence.
     Ended(Incarnation),
     /// The nodes that may use the region, according to the [`Roster`]. Has the local node until the roster is ready.
     Outsiders(BTreeSet<u32>),
@@ -218,6 +232,8 @@ pub enum Action {
 pub enum Reason {
     /// The node's ring has no quorum.
     NoQuorum,
+    /// The other nodes may have formed a quorate ring without this one.
+    MissedRing,
     /// Corosync's `two_node` option is set, and the policy does not wait for fence confirmations. This risks
     /// a split brain, because both nodes keep quorum in a partition.
     TwoNodes,
@@ -245,6 +261,7 @@ impl Reason {
     pub fn describe(self, node: impl Fn(u32) -> String) -> String {
         match self {
             Self::NoQuorum => "this node has lost quorum".into(),
+            Self::MissedRing => "the other nodes may have formed a quorum without this node".into(),
             Self::TwoNodes => {
                 "Corosync has `two_node: 1`, so both nodes keep quorum in a network partition; \
                  set up fencing and use --fence-policy confirm".into()
@@ -280,7 +297,7 @@ pub enum Note {
     /// The node counts as fenced. Either its fence is confirmed, or the node has had enough time to give up
     /// the region by itself.
     Fenced(u32),
-    /// The node has rebooted, or had left cleanly while it was unreachable.
+    /// The node has rebooted.
     Ended(u32),
     /// The node's fence was confirmed, but the node is alive, so the confirmation is discarded.
     Alive(u32),

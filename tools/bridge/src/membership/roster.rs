@@ -10,17 +10,16 @@
 //!
 //! A node of the last two kinds is *idle*. Any other node without a bridge is *absent*, and needs a fence.
 //!
-//! The reports also spare a region's failed member its fence, if it has left cleanly while it was unreachable, or if its
-//! node has rebooted and does not use the region. A restart of the bridge alone is no proof, because the failed member's
-//! consumers may still run.
+//! With `--fence-peer`, the reports also spare a region's failed member its fence, if its node has rebooted and does not
+//! use the region. A restart of the bridge alone is no proof, because the failed member's consumers may still run.
 //!
 //! # The rules
 //!
 //! - **Only an answer to the current question counts.** A bridge numbers its questions, and asks anew after each change
 //!   of the group and for each first join. An answer is thus newer than anything that its receiver has seen.
 //! - **A new bridge learns the idle nodes from the answers,** so that restarting one bridge after another loses nothing.
-//! - **A bridge forgets the idle nodes if they may have joined a region in a ring that it has missed.** `idle_nodes.rs`
-//!   decides that.
+//! - **Each quorate ring is checked before anything relies on it.** If `ring_history.rs` finds a missed ring, the regions
+//!   are given up, and the idle nodes that may have joined one in that ring are forgotten.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -29,11 +28,11 @@ use serde::{Deserialize, Serialize};
 use uo2cb_core::Instant;
 
 use super::idle_nodes::IdleNodes;
-use super::{Boot, Departure, Group, Incarnation, Input, Member, PROOF_TIME, Ring};
+use super::ring_history::{MissedRing, Presence, RingHistory};
+use super::{Boot, Departure, Group, Incarnation, Input, Member, PROOF_TIME, QuorumReport, Ring};
 
 /// How long a node has to start its bridge before it is fenced.
 const STARTUP_TIME: Duration = Duration::from_secs(30);
-const MAX_CLEAN_LEAVES: usize = 256;
 
 /// What a bridge tells the others. It replaces that bridge's previous report.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -45,11 +44,8 @@ pub struct Report {
     regions: BTreeSet<String>,
     idle: BTreeSet<u32>,
     boot: Option<Boot>,
-    /// The sequence number of the sender's first quorate ring.
-    first_quorum: Option<u64>,
-    /// The numbers of the sender's last incarnations that have left cleanly.
     #[serde(default)]
-    clean_leaves: VecDeque<u64>,
+    presence: BTreeMap<u32, Presence>,
 }
 
 /// Why a bridge without quorum does not accept a confirmation.
@@ -89,8 +85,6 @@ pub struct Absence {
 struct Bridge {
     joined_at: Instant,
     report: Option<Report>,
-    /// Whether the bridge has come from another ring since all bridges last answered.
-    has_merged: bool,
     /// Whether the node's fence was confirmed after the bridge's last answer.
     is_fenced: bool,
 }
@@ -117,7 +111,10 @@ pub struct Roster {
     ring_nodes: BTreeSet<u32>,
     ring_formed_at: Instant,
     quorum: Option<(Ring, bool)>,
-    first_quorum: Option<u64>,
+    history: RingHistory,
+    /// Whether the regions have been told of `quorum`.
+    is_ring_checked: bool,
+    group_inputs: VecDeque<Input>,
     /// When each node last entered the ring.
     arrivals: BTreeMap<u32, Instant>,
     bridges: BTreeMap<Member, Bridge>,
@@ -125,7 +122,6 @@ pub struct Roster {
     nodes: Option<BTreeSet<u32>>,
     idle: IdleNodes,
     absences: BTreeMap<u32, Absence>,
-    clean_leaves: VecDeque<u64>,
     /// The questions that the query in progress will answer.
     query: Option<BTreeSet<u64>>,
     last_report: Option<Report>,
@@ -142,19 +138,20 @@ impl Roster {
             ring_nodes: BTreeSet::new(),
             ring_formed_at: now,
             quorum: None,
-            first_quorum: None,
+            history: RingHistory::default(),
+            is_ring_checked: false,
+            group_inputs: VecDeque::new(),
             arrivals: BTreeMap::new(),
             bridges: BTreeMap::new(),
             nodes: None,
             idle: IdleNodes::default(),
             absences: BTreeMap::new(),
-            clean_leaves: VecDeque::new(),
             query: None,
             last_report: None,
         }
     }
 
-    /// Processes the cluster engine's notifications and [`Input::Fenced`], and ignores other inputs.
+    /// Processes the changes of the group and the ring, and [`Input::Fenced`], and ignores other inputs.
     pub fn handle(&mut self, now: Instant, input: &Input) {
         match input {
             Input::Members { members, left, joined } => self.on_members(now, members, left, joined),
@@ -162,21 +159,9 @@ impl Roster {
                 self.ring = Some(*ring);
                 self.ring_formed_at = now;
                 let before = std::mem::replace(&mut self.ring_nodes, nodes.iter().copied().collect());
-                self.idle.on_new_ring(&self.ring_nodes);
+                self.history.companions.retain(|node| nodes.contains(node));
+                self.idle.on_new_ring();
                 self.on_arrival(now, nodes.iter().filter(|node| !before.contains(node)));
-            }
-            Input::Arrived(ring, nodes) => {
-                self.idle.on_arrival(ring.seq, nodes);
-                self.quorum = None;
-                self.on_arrival(now, nodes.iter());
-            }
-            Input::Quorum(ring, quorate) => {
-                self.quorum = Some((*ring, *quorate));
-                if *quorate {
-                    self.first_quorum.get_or_insert(ring.seq);
-                } else {
-                    self.idle.on_quorum_lost();
-                }
             }
             Input::Fenced(node) => {
                 // The cluster engine may not have noticed the failure yet.
@@ -189,6 +174,21 @@ impl Roster {
         }
         self.ask();
         self.update(now);
+    }
+
+    /// Processes a report from the quorum service. `cluster_size` includes the nodes that only vote.
+    pub fn on_quorum_report(&mut self, now: Instant, report: &QuorumReport, cluster_size: usize) {
+        self.quorum = Some((report.ring, report.is_quorate));
+        self.is_ring_checked = false;
+        self.history.on_quorum_report(report, cluster_size);
+        self.on_arrival(now, report.arrived.iter());
+        self.ask();
+        self.update(now);
+    }
+
+    /// Returns the next input for the groups of all regions. Drain these after each call that changes the roster.
+    pub fn poll_group_input(&mut self) -> Option<Input> {
+        self.group_inputs.pop_front()
     }
 
     fn ask(&mut self) {
@@ -217,11 +217,12 @@ impl Roster {
             if is_down {
                 self.ring = None;
                 self.ring_nodes.remove(&member.node);
+                self.history.companions.remove(&member.node);
                 self.idle.on_bridge_lost(member.node);
             }
 
             if *how == Departure::Left {
-                self.idle.on_clean_stop(member.node, self.ring.map(|ring| ring.seq));
+                self.idle.on_clean_stop(member.node);
             } else if bridge.is_fenced {
                 self.idle.insert(member.node);
             } else {
@@ -238,13 +239,7 @@ impl Roster {
             self.ring = None;
         }
         for member in members {
-            let has_merged = joined.contains(&(*member, true));
-            self.bridges.entry(*member).or_insert(Bridge {
-                joined_at: now,
-                report: None,
-                has_merged,
-                is_fenced: false,
-            });
+            self.bridges.entry(*member).or_insert(Bridge { joined_at: now, report: None, is_fenced: false });
         }
     }
 
@@ -266,7 +261,7 @@ impl Roster {
 
     /// Records the fences of `nodes` while the ring has no quorum. They count once it has.
     pub fn confirm_without_quorum(&mut self, now: Instant, nodes: &BTreeSet<u32>) -> Result<(), Refusal> {
-        let (Some(_), Some(cluster)) = (self.settled_ring(), &self.nodes) else {
+        let (Some((ring, false)), Some(cluster)) = (self.settled_ring(), &self.nodes) else {
             return Err(Refusal::Unsettled);
         };
         if let Some(member) = self.bridges.keys().find(|member| nodes.contains(&member.node)) {
@@ -280,26 +275,20 @@ impl Roster {
 
         nodes.iter().for_each(|node| self.idle.insert(*node));
         // Nothing that the ring's bridges have seen is newer than this confirmation.
-        self.bridges.values_mut().for_each(|bridge| bridge.has_merged = false);
+        self.history.checked_until = ring.seq;
         self.update(now);
         Ok(())
     }
 
-    /// Records that a local incarnation has left its region cleanly.
-    pub fn record_clean_leave(&mut self, incarnation: Incarnation) {
-        self.clean_leaves.truncate(MAX_CLEAN_LEAVES - 1);
-        self.clean_leaves.push_front(incarnation.number);
-    }
-
     fn update(&mut self, now: Instant) {
-        if let Some((ring, quorate)) = self.settled_ring() {
-            if self.idle.on_settled_ring(ring.seq, &self.ring_nodes, quorate, self.nodes.as_ref()) {
-                self.absences.clear();
-            }
+        if let Some((ring, quorate)) = self.settled_ring().filter(|_| !self.is_ring_checked) {
+            self.check_ring(ring, quorate);
         }
 
-        if self.quorate_ring().is_some() {
-            self.learn_idle_nodes();
+        if self.is_ring_checked && self.quorate_ring().is_some() {
+            let answers = self.bridges.values().filter_map(|bridge| bridge.answer(self.question));
+            answers.flat_map(|report| &report.idle).for_each(|node| self.idle.insert(*node));
+
             // Quorum can arrive without a new ring, after an administrator has confirmed the fences.
             let since = self.ring_formed_at;
             for &node in self.nodes.iter().flatten() {
@@ -317,21 +306,33 @@ impl Roster {
         self.absences.retain(|node, _| !self.idle.known().contains(node));
     }
 
-    fn learn_idle_nodes(&mut self) {
-        let answers: Vec<_> = self
-            .bridges
-            .values()
-            .filter_map(|bridge| Some((bridge.has_merged, bridge.answer(self.question)?)))
-            .collect();
-        for node in answers.iter().flat_map(|(_, report)| &report.idle) {
-            self.idle.insert(*node);
+    /// Passes the ring's quorum on to the regions, once it is known whether this node has missed a quorate ring.
+    fn check_ring(&mut self, ring: Ring, quorate: bool) {
+        let presence = |(member, bridge): (&Member, &Bridge)| {
+            Some((member.node, *bridge.answer(self.question)?.presence.get(&self.own.node)?))
+        };
+        let answers: Vec<_> = self.bridges.iter().filter_map(presence).collect();
+        let has_all_answers = self.bridges.values().all(|bridge| bridge.answer(self.question).is_some());
+        // A ring without quorum exchanges no reports.
+        let Some(missed) = self.history.check(&self.ring_nodes, &answers, has_all_answers || !quorate) else {
+            return;
+        };
+
+        if missed != MissedRing::No {
+            let may_have_member = |nodes: &BTreeSet<u32>| self.idle.unaccounted(nodes).next().is_some();
+            if missed == MissedRing::Certainly || self.nodes.as_ref().is_none_or(may_have_member) {
+                self.idle.forget(&self.history.companions);
+            }
+            self.absences.clear();
+            self.group_inputs.extend(quorate.then_some(Input::MissedRing));
         }
 
-        if answers.len() == self.bridges.len() {
-            let merged = answers.iter().filter(|(has_merged, _)| *has_merged);
-            self.idle.verify(merged.map(|(_, report)| report.first_quorum));
-            self.bridges.values_mut().for_each(|bridge| bridge.has_merged = false);
+        if quorate {
+            self.history.advance(ring.seq, &self.ring_nodes);
         }
+        self.idle.on_checked_ring(&self.ring_nodes);
+        self.is_ring_checked = true;
+        self.group_inputs.push_back(Input::Quorum(ring, quorate));
     }
 
     /// The ring and whether it is quorate, once the group and the quorum service agree.
@@ -357,11 +358,8 @@ impl Roster {
     pub fn poll_query(&mut self, may_have_changed: bool) -> bool {
         let reports = self.bridges.values().filter_map(|bridge| bridge.report.as_ref());
         let questions: BTreeSet<_> = reports.map(|report| report.question).chain([self.question]).collect();
-        let is_reported = |last: &Report| {
-            last.answers.is_superset(&questions)
-                && last.idle == *self.idle.known()
-                && last.clean_leaves == self.clean_leaves
-        };
+        let is_reported =
+            |last: &Report| last.answers.is_superset(&questions) && last.idle == self.checked_idle_nodes();
         let is_due = may_have_changed || !self.last_report.as_ref().is_some_and(is_reported);
 
         let starts =
@@ -384,13 +382,16 @@ impl Roster {
             question: self.question,
             answers,
             regions: state.regions,
-            idle: self.idle.known().clone(),
+            idle: self.checked_idle_nodes(),
             boot: self.boot,
-            first_quorum: self.first_quorum,
-            clean_leaves: self.clean_leaves.clone(),
+            presence: self.history.presence.clone(),
         };
         let is_new = self.last_report.replace(report.clone()).as_ref() != Some(&report);
         is_new.then_some(report)
+    }
+
+    fn checked_idle_nodes(&self) -> BTreeSet<u32> {
+        if self.is_ring_checked { self.idle.known().clone() } else { BTreeSet::new() }
     }
 
     /// The regions that this bridge has last reported as used.
@@ -423,23 +424,20 @@ impl Roster {
             && self.bridges_of(node).all(|bridge| bridge.answer(self.question).is_none())
     }
 
-    /// Returns an input for `group` if one of its missing members needs no fence. Call this after each input to either of
+    /// Returns an input for `group` if one of its failed members has rebooted. Call this after each input to either of
     /// them.
-    pub fn check_missing_members(&self, region: &str, group: &Group) -> Option<Input> {
-        let proves_end = |bridge: &Bridge, incarnation: Incarnation| {
-            let has_left = bridge
-                .report
-                .as_ref()
-                .is_some_and(|report| report.clean_leaves.contains(&incarnation.number));
-            let boot = bridge.disclaimer(self.question, region).and_then(|report| report.boot);
-            // Where an operator fences, the confirmation would follow, and could hit the node's next failure.
-            let would_fence = group.fences_peers() && incarnation.node != self.own.node;
-            has_left || boot.is_some_and(|boot| incarnation.is_outside(boot)) && would_fence
+    pub fn check_reboots(&self, region: &str, group: &Group) -> Option<Input> {
+        // Where an operator fences, a confirmation would follow the reboot, and could hit the node's next failure.
+        let would_fence = |failed: &Incarnation| group.fences_peers() && failed.node != self.own.node;
+        let has_rebooted = |failed: &Incarnation| {
+            let mut answers =
+                self.bridges_of(failed.node).filter_map(|bridge| bridge.disclaimer(self.question, region));
+            answers.any(|report| report.boot.is_some_and(|boot| failed.is_outside(boot)))
         };
-        let has_ended = |one: &Incarnation| self.bridges_of(one.node).any(|bridge| proves_end(bridge, *one));
 
         // In another ring, the report could be from a boot before the incarnation's.
-        group.missing().find(has_ended).filter(|_| self.is_in_step_with(group)).map(Input::Ended)
+        let rebooted = group.required_fences().filter(would_fence).find(has_rebooted);
+        rebooted.filter(|_| self.is_in_step_with(group)).map(Input::Ended)
     }
 
     /// Returns an input for `group` if its first join depends on news from this roster. Call this after each input to

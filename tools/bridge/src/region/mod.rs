@@ -47,10 +47,7 @@ pub(super) struct ManagedRegion {
     pub(super) was_up: bool,
     /// Symlinks that remain after the local node has left, because the region is still in use.
     pub(super) remaining_links: Vec<String>,
-    /// The local incarnations that have left cleanly, and that the roster does not know yet.
-    pub(super) clean_leaves: Vec<Incarnation>,
-    /// Whether the last leave has ended without reaching the other nodes, and no client has been told so. The other
-    /// nodes then learn of the leave from the roster.
+    /// Whether the last leave has ended without reaching the other nodes, and no client has been told so.
     has_leave_failed: bool,
     waiters: Vec<Waiter>,
 }
@@ -186,7 +183,6 @@ impl ManagedRegion {
             blocked_since: None,
             was_up: false,
             remaining_links: Vec::new(),
-            clean_leaves: Vec::new(),
             has_leave_failed: false,
             waiters: Vec::new(),
         }
@@ -375,9 +371,6 @@ impl ManagedRegion {
     fn depart(&mut self, departure: Departure) {
         let RegionState::InGroup(membership) = &mut self.state else { return };
         let Phase::Ended(reason) = membership.group.phase() else { return };
-        if departure == Departure::Left {
-            self.clean_leaves.push(membership.group.incarnation());
-        }
 
         self.state = match (membership.connection.take(), reason) {
             // Corosync is unresponsive, so closing the connection might hang.
@@ -654,7 +647,7 @@ fn format_log_record(record: Note, group: &Group, name: impl Fn(u32) -> String) 
         Note::Fenced(node) if fence == FencePolicy::Confirm => format!("{} is fenced", name(node)),
         Note::Fenced(node) => format!("the wait time for {} has expired", name(node)),
         Note::Ended(node) => {
-            format!("{} has rebooted or has left cleanly, so it counts as fenced", name(node))
+            format!("{} has rebooted, so it counts as fenced", name(node))
         }
         Note::Alive(node) => format!("{} is still alive; ignoring the fencing confirmation", name(node)),
         Note::GivenUp(why) => format!("gave up the region: {}", why.describe(name)),

@@ -342,7 +342,6 @@ fn a_failed_cpg_leave_closes_the_connection_and_is_reported() {
     assert!(fixture.group.borrow().is_closed);
     assert!(fixture.region.is_out());
 
-    assert_eq!(fixture.region.clean_leaves.len(), 1, "the roster tells the other nodes");
     assert_eq!(fixture.leave(LONG).reply(), Some(json!({"left": "R"})));
 }
 

@@ -8,6 +8,7 @@ use uo2cb_bridge::membership::{
 };
 
 use crate::corosync_model::Channel;
+use crate::missed_rings::Witnesses;
 use crate::needless_fences::Knowledge;
 use crate::sim::{Event, MS, Micros, SEC, Sim, instant, us};
 
@@ -32,6 +33,7 @@ pub(crate) struct Bridge {
     /// The time of the bridge's last report to the watchdog, and the lease expiry in that report.
     pub(crate) last_report: (Micros, Option<Micros>),
     pub(crate) knowledge: Knowledge,
+    pub(crate) witnesses: Witnesses,
 }
 
 pub(crate) struct Membership {
@@ -86,6 +88,7 @@ impl Sim {
             is_paused: false,
             last_report: (self.now, None),
             knowledge: Knowledge::default(),
+            witnesses: Witnesses::default(),
         };
         self.reset_fenced_nodes_that_know_idle_nodes();
         self.node(node).bridge = Some(bridge);
@@ -136,6 +139,7 @@ impl Sim {
     /// Passes `event` to the bridge or the membership with this ID.
     pub(crate) fn call(&mut self, id: Incarnation, event: Event) {
         let (node, now) = (id.node, instant(self.now));
+        let cluster_size = self.nodes.len();
         let is_tick = matches!(event, Event::Tick(_));
         let line = if self.traced { format!("n{node} {event:?}") } else { String::new() };
         let Some(bridge) = self.owner(id) else { return };
@@ -150,13 +154,16 @@ impl Sim {
         match event {
             Event::Input(_, input) if id == bridge_id => roster.handle(now, &input),
             Event::Input(_, input) => inputs.push(input),
-            Event::Quorum(_, arrived, ring, quorate) => {
-                *quorum = Some((ring, quorate));
-                inputs = vec![Input::Arrived(ring, arrived), Input::Quorum(ring, quorate)];
-                inputs.iter().for_each(|input| roster.handle(now, input));
-            }
+            Event::Quorum(_, report) => roster.on_quorum_report(now, &report, cluster_size),
             Event::Report(_, from, report) => roster.on_report(now, from, report),
             _ => {}
+        }
+
+        while let Some(input) = roster.poll_group_input() {
+            if let Input::Quorum(ring, quorate) = input {
+                *quorum = Some((ring, quorate));
+            }
+            inputs.push(input);
         }
 
         let mut actions = Vec::new();
@@ -165,7 +172,7 @@ impl Sim {
             if group.poll_timeout().is_some_and(|due| due <= now) {
                 group.handle_timeout(now);
             }
-            let advice = roster.check_missing_members(REGION, group);
+            let advice = roster.check_reboots(REGION, group);
             if let Some(input) = advice.or_else(|| roster.check_first_join(REGION, group)) {
                 group.handle(now, input);
             }
@@ -258,7 +265,10 @@ impl Sim {
                 }
                 self.evicted.extend(gone.filter(|gone| self.was_up.contains(gone)));
             }
-            Action::Note(Note::GivenUp(_)) => {
+            Action::Note(Note::GivenUp(reason)) => {
+                if reason == Reason::MissedRing && self.nodes.len() > 2 && !self.has_enough_witnesses(own) {
+                    self.node(own).healthy = false;
+                }
                 if matches!(self.membership(incarnation).unwrap().group.phase(), Phase::Ending(Some(_))) {
                     self.leave_consumers_running(own);
                 }
@@ -274,10 +284,6 @@ impl Sim {
         let bridge = self.owner(incarnation).unwrap();
         let id = bridge.id;
         let Phase::Ended(reason) = bridge.membership.take().unwrap().group.phase() else { unreachable!() };
-        if how == Departure::Left {
-            bridge.roster.record_clean_leave(incarnation);
-            self.observe_clean_leave(incarnation);
-        }
 
         if self.nodes[&node].healthy && reason.is_some() {
             self.violation = Some(format!("healthy n{node} has given up"));

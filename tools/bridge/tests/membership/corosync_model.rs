@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use uo2cb_bridge::membership::{Departure, Incarnation, Input, Member, Ring};
+use uo2cb_bridge::membership::{Departure, Incarnation, Input, Member, QuorumReport, Ring};
 
 use crate::faults::Fault;
 use crate::sim::{Event, MS, Micros, Sim};
@@ -177,9 +177,14 @@ impl Sim {
         let quorate = self.engine.has_quorum(node);
         let state = self.engine.state_mut(node);
         state.last_quorum_report = time;
-        let (ring, arrived) = (state.ring, std::mem::take(&mut state.arrived));
+        let report = QuorumReport {
+            ring: state.ring,
+            is_quorate: quorate,
+            nodes: state.ring_nodes.iter().copied().collect(),
+            arrived: std::mem::take(&mut state.arrived).into_iter().collect(),
+        };
         if let Some((_, id)) = self.engine.connection(node, Channel::Bridges).own {
-            self.schedule(time - self.now, Event::Quorum(id, arrived.into_iter().collect(), ring, quorate));
+            self.schedule(time - self.now, Event::Quorum(id, report));
         }
     }
 

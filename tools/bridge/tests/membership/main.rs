@@ -18,11 +18,7 @@ mod sim;
 use sim::Sim;
 
 /// The violations that the bridge still has.
-const OPEN_FAULTS: &[&str] = &[
-    "missed a quorate ring",
-    "linked an evicted incarnation", // a resumed node vouches for a join
-    "no fence has ended",
-];
+const OPEN_FAULTS: &[&str] = &["no fence has ended"];
 
 fn env_number(variable: &str, default: u64) -> u64 {
     std::env::var(variable).ok().and_then(|value| value.parse().ok()).unwrap_or(default)

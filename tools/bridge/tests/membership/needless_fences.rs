@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use uo2cb_bridge::membership::{Departure, Incarnation, Member};
 
+use crate::bridge::Bridge;
 use crate::sim::{MS, Micros, SEC, Sim};
 
 /// The time in which news reaches all bridges of a ring.
@@ -26,10 +27,6 @@ pub(crate) struct Knowledge {
     /// The nodes that have stopped cleanly, and have been in this bridge's ring ever since.
     stopped_companions: BTreeSet<u32>,
     arrivals: BTreeMap<u32, Micros>,
-    own_clean_leaves: BTreeSet<Incarnation>,
-    /// The incarnations that have left cleanly while this bridge's node was paused, if all nodes have been in its ring
-    /// since it resumed.
-    missed_clean_leaves: BTreeSet<Incarnation>,
 }
 
 impl Sim {
@@ -57,16 +54,15 @@ impl Sim {
 
     pub(crate) fn observe_ring(&mut self, node: u32, has_stayed: impl Fn(&u32) -> bool) {
         let (now, nodes) = (self.now, self.engine.nodes[&node].ring_nodes.clone());
-        let is_clear_minority = nodes.len() > 2 && nodes.len() == self.nodes.len();
         self.last_change = now;
         self.node(node).fenced_in_history.take_if(|_| nodes.len() > 1);
         for bridge in self.nodes.values_mut().filter_map(|other| other.bridge.as_mut()) {
             bridge.knowledge.confirmed_to_pacemaker.retain(|fenced| *fenced != node || nodes.len() == 1);
         }
 
-        let Some(knowledge) = self.knowledge(node) else { return };
+        let Some(Bridge { knowledge, witnesses, .. }) = &mut self.node(node).bridge else { return };
+        witnesses.companions.retain(&has_stayed);
         knowledge.confirmed_to_pacemaker.clear();
-        knowledge.missed_clean_leaves.retain(|_| is_clear_minority);
         knowledge.companions.retain(&has_stayed);
         knowledge.stopped_companions.retain(&has_stayed);
         knowledge
@@ -102,16 +98,6 @@ impl Sim {
         knowledge.companions = nodes;
     }
 
-    pub(crate) fn observe_clean_leave(&mut self, incarnation: Incarnation) {
-        let now = self.now;
-        self.knowledge(incarnation.node).unwrap().own_clean_leaves.insert(incarnation);
-        for bridge in self.nodes.values_mut().filter_map(|node| node.bridge.as_mut()) {
-            if bridge.is_paused && now < bridge.frozen_until {
-                bridge.knowledge.missed_clean_leaves.insert(incarnation);
-            }
-        }
-    }
-
     /// Whether the bridges in the ring of `node` have had time to exchange what they know.
     pub(crate) fn is_informed(&self, node: u32) -> bool {
         let bridges =
@@ -132,8 +118,6 @@ impl Sim {
         let why = match &node.bridge {
             Some(_) if has_rebooted && !self.is_using(target.node) => "has rebooted",
             None if has_rebooted && is_booting => "is about to start its bridge",
-            Some(bridge) if bridge.knowledge.own_clean_leaves.contains(&target) => "has left cleanly",
-            _ if knowledge.missed_clean_leaves.contains(&target) => "has left during its pause",
             _ => return,
         };
         self.violation = Some(format!("n{by} fences n{}, which {why}", target.node));

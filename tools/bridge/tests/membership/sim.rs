@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use uo2cb_bridge::membership::{Departure, FencePolicy, Incarnation, Input, Member, Report, Ring};
+use uo2cb_bridge::membership::{Departure, FencePolicy, Incarnation, Input, Member, QuorumReport, Report};
 use uo2cb_core::Instant;
 use uo2cb_test_support::rng::Rng;
 
@@ -22,8 +22,7 @@ pub(crate) const SEC: Micros = 1000 * MS;
 pub(crate) enum Event {
     /// An input from Corosync or from the tree, for the bridge or the membership with this ID.
     Input(Incarnation, Input),
-    /// The quorum service reports the nodes that have arrived, the ring, and whether it is quorate.
-    Quorum(Incarnation, Vec<u32>, Ring, bool),
+    Quorum(Incarnation, QuorumReport),
     Timeout(Incarnation),
     /// The bridge's event loop wakes up.
     Tick(Incarnation),

@@ -73,13 +73,35 @@ fn a_resumed_node_does_not_fence_the_peers_that_have_left() {
     cluster.lab_command("pause 3");
     cluster.wait_for_log(1, "n3 is dead");
     cluster.on(1, "uo2cb bridge leave R");
-    // No bridge can tell n3 that n2 has left.
-    cluster.on(2, "kill $BRIDGE; wait $BRIDGE");
+    cluster.on(2, "uo2cb bridge leave R");
 
     cluster.lab_command("resume 3");
 
-    cluster.wait_for_log(3, "gave up the region: this node has lost quorum");
+    cluster.wait_for_log(3, "gave up the region: ");
     assert!(!cluster.labs.read_or_empty("fences").contains("n3:"));
+}
+
+#[test]
+#[ignore = "cluster tier: needs Corosync"]
+fn a_resumed_member_does_not_vouch_for_a_join() {
+    let mut cluster = Cluster::start(User::Current, "confirm");
+    for node in 1..=3 {
+        cluster.start_idle_bridge(node, "");
+    }
+    assert_eq!(cluster.on(3, "uo2cb bridge join R 2>&1"), "");
+    cluster.lab_command("pause 3");
+    cluster.on(2, "uo2cb bridge join R --timeout 1s");
+    cluster.wait_for_status(2, "`uo2cb bridge fenced n3`");
+    assert_eq!(cluster.on(2, "uo2cb bridge fenced n3 2>&1"), "", "a fence of the storage");
+    cluster.hold(2);
+
+    cluster.lab_command("partition 1,3 2");
+    cluster.lab_command("resume 3");
+
+    cluster.wait_for_log(3, "gave up the region: ");
+    cluster.on(1, "uo2cb bridge join R --timeout 1s");
+    cluster.wait_for_status(1, "n2 may still use the region");
+    assert_eq!(cluster.links(1), "");
 }
 
 #[test]

@@ -31,11 +31,7 @@ impl Group {
             .retain(|one, at| now < at.after(FENCE_RETENTION_TIME) || self.awaiting_fence.contains_key(one));
         let Some((_, quorate)) = self.ring() else { return };
         if !quorate {
-            self.on_no_quorum();
-            return;
-        }
-
-        if self.awaits_proof_after_merge(now) {
+            self.on_no_quorum(Reason::NoQuorum);
             return;
         }
 
@@ -68,12 +64,10 @@ impl Group {
         if engine_silent { Reason::Silent } else { Reason::Unheard }
     }
 
-    pub(super) fn on_no_quorum(&mut self) {
+    pub(super) fn on_no_quorum(&mut self, reason: Reason) {
         self.stable_since = None;
-        self.proof_deadline = None;
-        self.arrived_nodes.clear();
         if self.links.contains_key(&self.own.node) {
-            self.begin_departure(Some(Reason::NoQuorum));
+            self.begin_departure(Some(reason));
             return;
         }
 
@@ -255,7 +249,7 @@ impl Group {
         }
     }
 
-    pub(super) fn send_view(&mut self) {
+    fn send_view(&mut self) {
         let Some((ring, _)) = self.ring() else { return };
         if !self.view_dirty {
             return;

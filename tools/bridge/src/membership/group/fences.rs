@@ -7,7 +7,7 @@ use uo2cb_core::Instant;
 
 use super::{Group, Phase};
 use crate::membership::message::MAX_INCARNATIONS;
-use crate::membership::{Departure, FencePolicy, Incarnation, Member};
+use crate::membership::{Departure, Incarnation, Member};
 
 impl Group {
     /// Records a fence confirmation, and returns whether it applies to `incarnation`. `dead` says whether the
@@ -89,18 +89,9 @@ impl Group {
 
     /// The incarnations whose fence the driver should request.
     pub fn required_fences(&self) -> impl Iterator<Item = Incarnation> {
-        let is_active = matches!(self.phase, Phase::Joining | Phase::Up) && self.proof_deadline.is_none();
+        let is_active = matches!(self.phase, Phase::Joining | Phase::Up);
         let dead = self.unfenced().chain(self.unfenced_elsewhere());
         dead.filter(move |incarnation| is_active && !self.fenced.contains_key(incarnation))
-    }
-
-    /// The incarnations that are no longer members, and would need a fence.
-    pub(crate) fn missing(&self) -> impl Iterator<Item = Incarnation> {
-        let is_active =
-            self.fence == FencePolicy::Confirm && matches!(self.phase, Phase::Joining | Phase::Up);
-        let links = self.links.values().filter(|link| !link.left_cleanly && !self.is_in_group(link));
-        let missing = links.map(|link| link.incarnation).chain(self.unfenced_elsewhere());
-        missing.filter(move |incarnation| is_active && !self.fenced.contains_key(incarnation))
     }
 
     fn was_fenced_before(&self, incarnation: Incarnation) -> bool {

@@ -27,9 +27,11 @@ impl Group {
                 self.on_ring(ring, nodes);
                 self.ring_has_all_nodes = whole;
             }
-            Input::Arrived(_, nodes) => {
-                self.arrived_nodes.extend(nodes);
+            Input::MissedRing => {
                 self.quorum = None;
+                if matches!(self.phase, Phase::Joining | Phase::Up) {
+                    self.on_no_quorum(Reason::MissedRing);
+                }
             }
             Input::Quorum(ring, quorate) => self.quorum = Some((ring, quorate)),
             Input::Message(from, message) => self.on_message(now, from, message),
@@ -74,10 +76,6 @@ impl Group {
                 continue;
             }
 
-            if *how == Departure::Died {
-                // This node has seen the member end, so it has missed nothing there.
-                self.arrived_nodes.remove(&member.node);
-            }
             self.stable_since = Some(now);
             let sent_no_view = self.members.get(member).is_some_and(Option::is_none);
             self.may_have_unknown_members |= sent_no_view;

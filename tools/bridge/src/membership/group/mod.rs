@@ -3,7 +3,6 @@
 mod decisions;
 mod fences;
 mod inputs;
-mod merges;
 mod views;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -40,7 +39,7 @@ pub struct Group {
     /// The time at which this node entered a quorate ring or a member last died, whichever is later. `None`
     /// in a ring without quorum.
     stable_since: Option<Instant>,
-    /// The last notification from the quorum service: a ring, and whether that ring is quorate.
+    /// The last [`Input::Quorum`](super::Input::Quorum): a ring, and whether that ring is quorate.
     quorum: Option<(Ring, bool)>,
     /// Each member with the last [`View`] that it has sent.
     members: BTreeMap<Member, Option<View>>,
@@ -69,10 +68,6 @@ pub struct Group {
     last_ring: Option<Ring>,
     /// Nodes that have dropped out of the ring since it was last quorate.
     dropped_nodes: BTreeSet<u32>,
-    /// Nodes that have come from other rings since all members last sent their views.
-    arrived_nodes: BTreeSet<u32>,
-    /// When this node gives up, unless the members that are missing after a merge prove to have ended.
-    proof_deadline: Option<Instant>,
     view_dirty: bool,
     /// The ring in which this node last sent its view.
     view_sent_in: Option<Ring>,
@@ -149,8 +144,6 @@ impl Group {
             never_separated: BTreeSet::new(),
             last_ring: None,
             dropped_nodes: BTreeSet::new(),
-            arrived_nodes: BTreeSet::new(),
-            proof_deadline: None,
             view_dirty: false,
             view_sent_in: None,
             lease,
@@ -205,10 +198,10 @@ impl Group {
 
         let retry = self.links.values().filter(|link| link.dead_since.is_none());
         let retry = retry.filter_map(|link| match link.state {
-            LinkState::Failed(retry) if quorate && self.proof_deadline.is_none() => Some(retry),
+            LinkState::Failed(retry) if quorate => Some(retry),
             LinkState::Requested | LinkState::Created | LinkState::Failed(_) => None,
         });
-        retry.chain(echo).chain(expiry).chain(self.proof_deadline.filter(|_| quorate)).min()
+        retry.chain(echo).chain(expiry).min()
     }
 
     /// Removes this node's own link and then leaves the group. The removal notifies every local consumer. The

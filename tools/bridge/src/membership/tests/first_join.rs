@@ -1,106 +1,7 @@
 //! The first member of a region, and the roster.
 
-use std::collections::BTreeMap;
-
+use super::bridges::Bridges;
 use super::*;
-
-/// The bridges of one ring, whose messages arrive immediately. Node 1 wants to join the empty region R.
-struct Bridges {
-    rosters: BTreeMap<u32, Roster>,
-    /// The nodes on which a consumer uses R.
-    users: Vec<u32>,
-    ring: (Ring, Vec<u32>),
-    started: u64,
-    /// The boot of the bridges that start next.
-    boot: Boot,
-}
-
-impl Bridges {
-    /// The cluster has the nodes 1 to 3.
-    fn new(ring_nodes: &[u32], bridges: &[u32]) -> Self {
-        let ring = (R1, ring_nodes.to_vec());
-        let mut all = Self { rosters: BTreeMap::new(), users: Vec::new(), ring, started: 0, boot: Boot(0) };
-        bridges.iter().for_each(|node| all.start(*node));
-        all
-    }
-
-    fn start(&mut self, node: u32) {
-        self.started += 1;
-        let mut roster = Roster::new(member(node), Some(self.boot), self.started << 32, at_ms(0));
-        roster.handle(at_ms(0), &ring(self.ring.0, &self.ring.1));
-        roster.handle(at_ms(0), &Input::Quorum(self.ring.0, true));
-        self.rosters.insert(node, roster);
-        self.notify(&members(&self.present(), &[], &[(node, false)]));
-    }
-
-    fn end(&mut self, node: u32, how: Departure) {
-        self.rosters.remove(&node);
-        self.notify(&members(&self.present(), &[(node, how)], &[]));
-    }
-
-    fn form_ring(&mut self, nodes: &[u32], quorate: bool) {
-        self.ring = (Ring { node: 1, seq: self.ring.0.seq + 4 }, nodes.to_vec());
-        self.notify(&ring(self.ring.0, nodes));
-        self.notify(&Input::Quorum(self.ring.0, quorate));
-    }
-
-    fn present(&self) -> Vec<u32> {
-        self.rosters.keys().copied().collect()
-    }
-
-    fn notify(&mut self, input: &Input) {
-        self.rosters.values_mut().for_each(|roster| roster.handle(at_ms(0), input));
-        self.exchange();
-    }
-
-    fn exchange(&mut self) {
-        loop {
-            let mut reports = Vec::new();
-            for (node, roster) in &mut self.rosters {
-                let regions = self.users.contains(node).then(|| "R".into()).into_iter().collect();
-                if roster.poll_query(true) {
-                    let report =
-                        roster.finish_query(at_ms(0), LocalState { nodes: [1, 2, 3].into(), regions });
-                    reports.extend(report.map(|report| (member(*node), report)));
-                }
-            }
-            if reports.is_empty() {
-                return;
-            }
-            for (from, report) in reports {
-                self.rosters.values_mut().for_each(|roster| roster.on_report(at_ms(0), from, report.clone()));
-            }
-        }
-    }
-
-    fn local(&mut self) -> &mut Roster {
-        self.rosters.get_mut(&1).unwrap()
-    }
-
-    fn continue_join(&mut self, group: &mut Group) -> Vec<u32> {
-        self.exchange();
-        while let Some(input) = self.local().check_first_join("R", group) {
-            feed(group, 0, input);
-            self.exchange();
-        }
-
-        let outsiders: Vec<_> = group.outsiders().collect();
-        assert_eq!(group.phase() == Phase::Up, outsiders.is_empty());
-        outsiders
-    }
-
-    fn new_group(&self) -> Group {
-        let mut group = Group::new(member(1), incarnation(1).number, FencePolicy::Confirm, at_ms(0));
-        form_ring(&mut group, 0, self.ring.0, &self.ring.1);
-        feed(&mut group, 0, members(&[1], &[], &[(1, false)]));
-        group
-    }
-
-    /// The nodes that keep node 1 from joining.
-    fn blockers(&mut self) -> Vec<u32> {
-        self.continue_join(&mut self.new_group())
-    }
-}
 
 #[test]
 fn a_node_without_a_bridge_blocks_the_join_whether_or_not_it_is_in_the_ring() {
@@ -191,7 +92,13 @@ fn a_bridge_that_has_had_quorum_elsewhere_refutes_a_clean_stop() {
         bridges.form_ring(&[1], false);
 
         let mut other = Roster::new(member(2), Some(Boot(0)), 1 << 60, at_ms(0));
-        other.handle(at_ms(0), &Input::Quorum(Ring { node: 2, seq: 4 }, had_quorum));
+        let elsewhere = QuorumReport {
+            ring: Ring { node: 2, seq: 4 },
+            is_quorate: had_quorum,
+            nodes: vec![2, 3],
+            arrived: vec![],
+        };
+        other.on_quorum_report(at_ms(0), &elsewhere, 3);
         bridges.rosters.insert(2, other);
         bridges.notify(&members(&[1, 2], &[], &[(2, true)]));
         bridges.form_ring(&[1, 2], true);
@@ -207,8 +114,8 @@ fn an_idle_node_stays_idle_during_a_crash_only_if_it_has_stayed_in_the_ring() {
         bridges.end(3, Departure::Left);
 
         bridges.end(2, Departure::NodeDown);
-        bridges.notify(&Input::Arrived(Ring { seq: R1.seq + 4, ..R1 }, arrived));
-        bridges.form_ring(&[1, 3], true);
+        bridges.install_ring(&[1, 3]);
+        bridges.report_quorum(true, &arrived);
 
         assert_eq!(bridges.blockers(), blockers);
     }
@@ -218,14 +125,11 @@ fn an_idle_node_stays_idle_during_a_crash_only_if_it_has_stayed_in_the_ring() {
 fn a_stop_counts_although_it_overtakes_the_news_of_the_arrival() {
     let mut bridges = Bridges::new(&[1], &[1]);
     bridges.form_ring(&[1], false);
-    let merged = Ring { seq: bridges.ring.0.seq + 4, ..R1 };
-    bridges.ring = (merged, vec![1, 3]);
     bridges.notify(&members(&[1, 3], &[], &[(3, true)]));
-    bridges.notify(&ring(merged, &[1, 3]));
+    bridges.install_ring(&[1, 3]);
 
     bridges.end(3, Departure::Left);
-    bridges.notify(&Input::Arrived(merged, vec![3]));
-    bridges.notify(&Input::Quorum(merged, true));
+    bridges.report_quorum(true, &[3]);
 
     assert_eq!(bridges.blockers(), [2]);
 }
@@ -273,7 +177,7 @@ fn a_failed_member_needs_no_fence_only_after_a_reboot_that_leaves_the_region_unu
         let group = joining_after_failure(failed).with_peer_fencing();
 
         let expected = has_ended.then_some(Input::Ended(failed));
-        assert_eq!(bridges.local().check_missing_members("R", &group), expected);
+        assert_eq!(bridges.local().check_reboots("R", &group), expected);
     }
 }
 
@@ -283,10 +187,10 @@ fn only_a_bridge_that_would_fence_the_node_accepts_its_reboot() {
     let before_reboot = |node| Incarnation { node, number: Boot(1).incarnation_number(7) };
 
     let without_option = joining_after_failure(before_reboot(3));
-    assert_eq!(bridges.local().check_missing_members("R", &without_option), None);
+    assert_eq!(bridges.local().check_reboots("R", &without_option), None);
 
     let rebooted = joining_after_failure(before_reboot(1)).with_peer_fencing();
-    assert_eq!(bridges.local().check_missing_members("R", &rebooted), None);
+    assert_eq!(bridges.local().check_reboots("R", &rebooted), None);
 }
 
 #[test]
@@ -301,8 +205,8 @@ fn a_node_stops_waiting_for_its_own_fence_when_the_last_member_leaves() {
 }
 
 #[test]
-fn a_report_of_version_2_0_0_is_understood() {
-    let report = r#"{"question":1,"answers":[1],"regions":["R"],"idle":[3]}"#;
+fn a_report_of_version_2_1_0_is_understood() {
+    let report = r#"{"question":1,"answers":[1],"regions":["R"],"idle":[3],"boot":7,"first_quorum":4,"clean_leaves":[9]}"#;
     let mut bridges = Bridges::new(&[1, 2], &[1, 2]);
 
     bridges.local().on_report(at_ms(0), member(2), serde_json::from_str(report).unwrap());

@@ -1,10 +1,12 @@
 //! Fixtures for the tests of the membership protocol. Node 1 is the local node.
 
+mod bridges;
 mod encoding;
 mod fence_confirmation;
 mod first_join;
 mod joining;
 mod leaving;
+mod missed_rings;
 mod partitions;
 mod peer_fencing;
 
