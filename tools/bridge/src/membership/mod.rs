@@ -54,6 +54,7 @@
 //!   it waits until the [`Roster`] has accounted for every node.
 
 mod boot;
+mod fence_delays;
 mod group;
 mod idle_nodes;
 mod lease;
@@ -71,9 +72,6 @@ pub use boot::Boot;
 pub use group::{Group, Phase};
 pub use message::{Message, ReportedLink, View};
 pub use roster::{Absence, LocalState, Refusal, Report, Roster};
-
-/// How long a node that has returned to the ring has to prove that it needs no fence.
-const PROOF_TIME: Duration = Duration::from_secs(10);
 
 /// The id of a Corosync ring. Rings with the same id have the same members.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]

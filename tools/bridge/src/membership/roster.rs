@@ -22,17 +22,14 @@
 //!   are given up, and the idle nodes that may have joined one in that ring are forgotten.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use uo2cb_core::Instant;
 
+use super::fence_delays::{FenceDelays, PROOF_TIME, STARTUP_TIME};
 use super::idle_nodes::IdleNodes;
 use super::ring_history::{MissedRing, Presence, RingHistory};
-use super::{Boot, Departure, Group, Incarnation, Input, Member, PROOF_TIME, QuorumReport, Ring};
-
-/// How long a node has to start its bridge before it is fenced.
-const STARTUP_TIME: Duration = Duration::from_secs(30);
+use super::{Boot, Departure, Group, Incarnation, Input, Member, QuorumReport, Ring};
 
 /// What a bridge tells the others. It replaces that bridge's previous report.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -68,7 +65,7 @@ pub struct LocalState {
     pub regions: BTreeSet<String>,
 }
 
-/// The time in which a node has no bridge and is not known to be idle.
+/// The time in which a node may use a region without being a member. Usually it has no bridge, and is not idle.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Absence {
     /// Stands for whatever runs on the node.
@@ -78,11 +75,13 @@ pub struct Absence {
     /// Any fence after this time suffices.
     pub since: Instant,
     /// Until this time, the node may be about to start its bridge.
-    pub awaited_until: Instant,
+    awaited_until: Instant,
 }
 
 #[derive(Debug)]
 struct Bridge {
+    /// Stands for whatever runs on the node, also in the absence that follows this bridge.
+    incarnation: Incarnation,
     joined_at: Instant,
     report: Option<Report>,
     /// Whether the node's fence was confirmed after the bridge's last answer.
@@ -115,8 +114,10 @@ pub struct Roster {
     /// Whether the regions have been told of `quorum`.
     is_ring_checked: bool,
     group_inputs: VecDeque<Input>,
-    /// When each node last entered the ring.
+    /// When each node of the ring last entered it.
     arrivals: BTreeMap<u32, Instant>,
+    member_delays: FenceDelays,
+    outsider_delays: FenceDelays,
     bridges: BTreeMap<Member, Bridge>,
     /// [`LocalState::nodes`], after the first query.
     nodes: Option<BTreeSet<u32>>,
@@ -142,6 +143,8 @@ impl Roster {
             is_ring_checked: false,
             group_inputs: VecDeque::new(),
             arrivals: BTreeMap::new(),
+            member_delays: FenceDelays::default(),
+            outsider_delays: FenceDelays::default(),
             bridges: BTreeMap::new(),
             nodes: None,
             idle: IdleNodes::default(),
@@ -158,10 +161,11 @@ impl Roster {
             Input::Ring { ring, nodes, .. } => {
                 self.ring = Some(*ring);
                 self.ring_formed_at = now;
-                let before = std::mem::replace(&mut self.ring_nodes, nodes.iter().copied().collect());
+                self.ring_nodes = nodes.iter().copied().collect();
+                self.arrivals =
+                    nodes.iter().map(|node| (*node, *self.arrivals.get(node).unwrap_or(&now))).collect();
                 self.history.companions.retain(|node| nodes.contains(node));
                 self.idle.on_new_ring();
-                self.on_arrival(now, nodes.iter().filter(|node| !before.contains(node)));
             }
             Input::Fenced(node) => {
                 // The cluster engine may not have noticed the failure yet.
@@ -181,7 +185,7 @@ impl Roster {
         self.quorum = Some((report.ring, report.is_quorate));
         self.is_ring_checked = false;
         self.history.on_quorum_report(report, cluster_size);
-        self.on_arrival(now, report.arrived.iter());
+        self.arrivals.extend(report.arrived.iter().map(|node| (*node, now)));
         self.ask();
         self.update(now);
     }
@@ -193,15 +197,6 @@ impl Roster {
 
     fn ask(&mut self) {
         self.question = self.question.wrapping_add(1);
-    }
-
-    fn on_arrival<'a>(&mut self, now: Instant, nodes: impl Iterator<Item = &'a u32>) {
-        for node in nodes {
-            self.arrivals.insert(*node, now);
-            if let Some(absence) = self.absences.get_mut(node) {
-                absence.awaited_until = now.after(STARTUP_TIME);
-            }
-        }
     }
 
     fn on_members(
@@ -216,7 +211,7 @@ impl Roster {
             let is_down = *how == Departure::NodeDown;
             if is_down {
                 self.ring = None;
-                self.ring_nodes.remove(&member.node);
+                self.arrivals.remove(&member.node);
                 self.history.companions.remove(&member.node);
                 self.idle.on_bridge_lost(member.node);
             }
@@ -228,9 +223,8 @@ impl Roster {
             } else {
                 // A service manager may restart a bridge that has died.
                 let awaited_until = if is_down { now } else { now.after(STARTUP_TIME) };
-                let incarnation = Incarnation { node: member.node, number: self.question };
-                let absence =
-                    Absence { incarnation, noticed_at: now, since: bridge.joined_at, awaited_until };
+                let Bridge { incarnation, joined_at: since, .. } = bridge;
+                let absence = Absence { incarnation, noticed_at: now, since, awaited_until };
                 self.absences.insert(member.node, absence);
             }
         }
@@ -238,8 +232,16 @@ impl Roster {
         if joined.iter().any(|(_, merged)| *merged) {
             self.ring = None;
         }
+        // A new bridge must not get the number of an earlier absence.
+        self.ask();
         for member in members {
-            self.bridges.entry(*member).or_insert(Bridge { joined_at: now, report: None, is_fenced: false });
+            let incarnation = Incarnation { node: member.node, number: self.question };
+            self.bridges.entry(*member).or_insert(Bridge {
+                incarnation,
+                joined_at: now,
+                report: None,
+                is_fenced: false,
+            });
         }
     }
 
@@ -252,11 +254,14 @@ impl Roster {
         self.update(now);
     }
 
-    /// Records the fence for exactly this [absence](Self::absences).
-    pub fn confirm_fence(&mut self, now: Instant, incarnation: Incarnation) {
-        if self.absences().any(|absence| absence.incarnation == incarnation) {
+    /// Records the fence for exactly this [absence](Self::absence_of). Returns false if that has ended.
+    pub fn confirm_fence(&mut self, now: Instant, incarnation: Incarnation) -> bool {
+        let applies =
+            self.absence_of(now, incarnation.node).is_some_and(|absence| absence.incarnation == incarnation);
+        if applies {
             self.handle(now, &Input::Fenced(incarnation.node));
         }
+        applies
     }
 
     /// Records the fences of `nodes` while the ring has no quorum. They count once it has.
@@ -324,6 +329,7 @@ impl Roster {
                 self.idle.forget(&self.history.companions);
             }
             self.absences.clear();
+            self.outsider_delays = FenceDelays::default();
             self.group_inputs.extend(quorate.then_some(Input::MissedRing));
         }
 
@@ -417,11 +423,52 @@ impl Roster {
         self.idle.known().contains(&node)
     }
 
-    /// Whether the fence of a failed member must wait, because its node has just returned and has not answered yet.
-    pub fn awaits_proof(&self, now: Instant, node: u32) -> bool {
-        self.ring_nodes.contains(&node)
-            && self.arrivals.get(&node).is_some_and(|at| now < at.after(PROOF_TIME))
-            && self.bridges_of(node).all(|bridge| bridge.answer(self.question).is_none())
+    /// What a fence of `node` would end: its absence, or whatever runs beside its bridge.
+    pub fn absence_of(&self, now: Instant, node: u32) -> Option<Absence> {
+        let beside = |bridge: &Bridge| Absence {
+            incarnation: bridge.incarnation,
+            noticed_at: now,
+            since: now,
+            awaited_until: now.after(STARTUP_TIME),
+        };
+        self.absences.get(&node).copied().or_else(|| self.bridges_of(node).next().map(beside))
+    }
+
+    /// The nodes of the failed members whose fence may start. Call this several times a second, with all groups.
+    pub fn due_members(&mut self, now: Instant, groups: &[(String, &Group)]) -> BTreeSet<u32> {
+        let failed = groups.iter().flat_map(|(_, group)| group.required_fences());
+        let mut nodes: BTreeSet<_> = failed.map(|incarnation| incarnation.node).collect();
+        self.member_delays.retain(|node| nodes.contains(node));
+
+        nodes.retain(|&node| {
+            let Some(arrival) = self.arrivals.get(&node) else { return true };
+            let end = self.member_delays.end(node, now, Some(arrival.after(PROOF_TIME)));
+            now >= end || self.bridges_of(node).any(|bridge| bridge.answer(self.question).is_some())
+        });
+        nodes
+    }
+
+    /// The nodes that have blocked a first join for so long that their fence may start. Call this at least once a
+    /// second, with all groups and their regions.
+    pub fn due_outsiders(&mut self, now: Instant, groups: &[(String, &Group)]) -> BTreeSet<u32> {
+        let outsiders =
+            || groups.iter().flat_map(|(region, group)| group.outsiders().map(move |node| (region, node)));
+        self.outsider_delays.retain(|node| outsiders().any(|(_, outsider)| outsider == *node));
+
+        let mut due = BTreeSet::new();
+        for (region, node) in outsiders() {
+            let Some(absence) = self.absence_of(now, node) else { continue };
+            let renewed_end = self.arrivals.get(&node).map(|arrival| arrival.after(STARTUP_TIME));
+            let end = self.outsider_delays.end(node, absence.awaited_until, renewed_end);
+            // A bridge that is only slow to answer does not get its node fenced.
+            let is_user = |bridge: &Bridge| {
+                bridge.report.as_ref().is_some_and(|report| report.regions.contains(region))
+            };
+            if now >= end && self.bridges_of(node).all(is_user) {
+                due.insert(node);
+            }
+        }
+        due
     }
 
     /// Returns an input for `group` if one of its failed members has rebooted. Call this after each input to either of

@@ -1,4 +1,4 @@
-//! `--fence-peer`: runs a program for each failed member, and for each absent node that blocks a first join. Confirms
+//! `--fence-peer`: runs a program for each failed member, and for each node that blocks a first join. Confirms
 //! the fence if that program succeeds.
 //!
 //! The bridges with this option take turns through the group of all bridges. The regions' groups get only ordinary
@@ -12,6 +12,7 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 
 use uo2cb_protocol::{BridgeFencing, make};
+use uo2cb_sys::escaped_names::display_name;
 use uo2cb_sys::fast_clock::unix_now;
 
 pub(super) use self::program::Program;
@@ -21,7 +22,7 @@ use super::cluster_group::ClusterGroup;
 use super::corosync::NodeList;
 use super::loop_events::{Reporter, now};
 use super::region::ManagedRegion;
-use crate::membership::Member;
+use crate::membership::{Input, Member};
 
 /// Takes the place of the region in a log line.
 const LOG_PREFIX: &str = "fence-peer";
@@ -70,37 +71,30 @@ impl PeerFencing {
         let time = now();
         let earliest_failure = before(time, 2 * nodes.ring_timeout);
         let mut failures = Failures::new();
-        let mut outsiders = BTreeSet::new();
-        let mut is_ring_settled = true;
-        for membership in regions.values().filter_map(ManagedRegion::membership) {
-            for node in membership.group.outsiders() {
-                outsiders.insert(node);
-                is_ring_settled &= membership.group.ring().is_some();
-            }
+        let mut groups = Vec::new();
+        for region in regions.values() {
+            let Some(membership) = region.membership() else { continue };
+            groups.push((display_name(&region.name).to_string(), &membership.group));
             for (incarnation, linked_at) in membership.failures() {
                 failures.insert(incarnation, linked_at.unwrap_or(time).max(earliest_failure));
                 self.names.insert(incarnation.node, membership.name(incarnation.node, nodes));
-                is_ring_settled &= membership.group.ring().is_some();
             }
         }
+        let is_ring_settled = groups.iter().all(|(_, group)| group.ring().is_some());
+
+        let roster = &mut cluster.roster;
+        let failed: BTreeSet<_> = failures.keys().map(|failed| failed.node).collect();
+        let outsiders = roster.due_outsiders(time, &groups);
+        let due = &roster.due_members(time, &groups) | &outsiders;
+        self.schedule.postpone(time, failed.difference(&due).copied());
+        self.names.extend(outsiders.difference(&failed).map(|node| (*node, nodes.display_name(*node))));
 
         // The fence of a failed member also ends its absence, so that no later join has to fence it again.
-        for absence in cluster.roster.absences() {
-            let node = absence.incarnation.node;
-            let has_failed = failures.keys().any(|failed| failed.node == node);
-            if !has_failed && (!outsiders.contains(&node) || time < absence.awaited_until) {
-                continue;
-            }
-
+        let absences = roster.absences().filter(|absence| failed.contains(&absence.incarnation.node));
+        for absence in absences.chain(outsiders.iter().filter_map(|node| roster.absence_of(time, *node))) {
             let since = absence.since.max(before(absence.noticed_at, 2 * nodes.ring_timeout));
             failures.insert(absence.incarnation, since);
-            if !has_failed {
-                self.names.insert(node, nodes.display_name(node));
-            }
         }
-
-        let nodes_to_fence = failures.keys().map(|failed| failed.node);
-        self.schedule.postpone(time, nodes_to_fence.filter(|node| cluster.roster.awaits_proof(time, *node)));
 
         for step in self.schedule.poll(time, &failures, is_ring_settled.then_some(is_quorate)) {
             match step {
@@ -123,9 +117,13 @@ impl PeerFencing {
                     self.runs.remove(&node);
                 }
                 Step::Confirm(incarnation) => {
-                    cluster.roster.confirm_fence(time, incarnation);
+                    let ends_absence = cluster.roster.confirm_fence(time, incarnation);
                     for region in regions.values_mut() {
                         region.confirm_fence(incarnation);
+                        // After a fence of its storage, the node's bridge still reports the region as used.
+                        if ends_absence && region.is_blocked_by(incarnation.node) {
+                            region.handle(Some(Input::Fenced(incarnation.node)), nodes, reporter);
+                        }
                     }
                 }
             }

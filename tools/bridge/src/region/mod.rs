@@ -151,7 +151,7 @@ impl Membership {
             return "asking the other bridges whether the region is in use".into();
         }
         let hint = if self.group.fences_peers() {
-            " (this bridge fences a node that has had no bridge for 30 s)".into()
+            " (this bridge fences such a node after 30 s)".into()
         } else {
             confirmation_hint(&self.group, &names.join(","))
         };
@@ -298,6 +298,11 @@ impl ManagedRegion {
         if membership.failures().iter().any(|(failed, _)| *failed == incarnation) {
             membership.unsent.push_back(Message::Fenced(incarnation, true));
         }
+    }
+
+    /// Whether `node` keeps the local node from becoming the first member.
+    pub(super) fn is_blocked_by(&self, node: u32) -> bool {
+        self.membership().is_some_and(|membership| membership.group.outsiders().any(|one| one == node))
     }
 
     /// Starts a join, unless the local node is in the region. During a pending leave, the join waits its turn.

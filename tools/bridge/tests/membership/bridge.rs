@@ -8,13 +8,14 @@ use uo2cb_bridge::membership::{
 };
 
 use crate::corosync_model::Channel;
+use crate::fencing::FenceTimes;
 use crate::missed_rings::Witnesses;
 use crate::needless_fences::Knowledge;
 use crate::sim::{Event, MS, Micros, SEC, Sim, instant, us};
 
 /// If a bridge sends no report for this long, the watchdog process removes the symlink of the bridge's node.
 const WATCHDOG_TIMEOUT: Micros = 3 * SEC;
-const REGION: &str = "R";
+pub(crate) const REGION: &str = "R";
 /// The watchdog always allows a bridge at least this much time between two reports.
 const MIN_REPORT_TIMEOUT: Micros = SEC;
 const TICK: Micros = 500 * MS;
@@ -41,8 +42,7 @@ pub(crate) struct Membership {
     link_ops: VecDeque<Action>,
     pub(crate) outbox: VecDeque<Message>,
     timeout: Option<Micros>,
-    /// When the fence of each failed incarnation may start.
-    pub(crate) fence_times: BTreeMap<Incarnation, Micros>,
+    pub(crate) fence_times: BTreeMap<Incarnation, FenceTimes>,
 }
 
 /// All bridges have the same pid, as happens in containers.

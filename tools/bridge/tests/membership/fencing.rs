@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 
 use uo2cb_bridge::membership::{FencePolicy, Group, Incarnation, Input, Refusal};
 
-use crate::bridge::{Bridge, Membership};
+use crate::bridge::{Bridge, Membership, REGION};
 use crate::faults::{Fault, TOKEN_TIMEOUT};
-use crate::sim::{Event, MS, SEC, Sim, instant, us};
+use crate::sim::{Event, MS, Micros, SEC, Sim, instant, us};
 
 const RETRY_INTERVAL: u64 = 5 * SEC;
 /// How long `--fence-peer` waits before it starts a run.
@@ -18,6 +18,13 @@ pub(crate) enum Device {
     Power,
     /// The fenced node keeps running, but cannot write until it is reset.
     Storage,
+}
+
+pub(crate) struct FenceTimes {
+    /// When the bridge noticed the failure.
+    failure: Micros,
+    /// When the fence may start.
+    start: Micros,
 }
 
 /// The incarnations that `uo2cb bridge status` lists as unfenced.
@@ -41,25 +48,31 @@ impl Sim {
         };
 
         let is_quorate = group.ring().is_some_and(|(_, quorate)| quorate);
+        let groups = [(REGION.to_owned(), &*group)];
+        let due_members = roster.due_members(instant(now), &groups);
+        let due_outsiders = roster.due_outsiders(instant(now), &groups);
+
         let mut members = Vec::new();
         for target in group.required_fences().filter(|target| target.node != by) {
-            let time = fence_times.entry(target).or_insert(now + GATHER_TIME);
-            if !is_quorate || is_automatic && roster.awaits_proof(instant(now), target.node) {
-                *time = now + GATHER_TIME;
+            let times =
+                fence_times.entry(target).or_insert(FenceTimes { failure: now, start: now + GATHER_TIME });
+            if !is_quorate || is_automatic && !due_members.contains(&target.node) {
+                times.start = now + GATHER_TIME;
             }
-            members.extend(Some(target).filter(|_| *time <= now));
+            members.extend(Some((target, times.failure)).filter(|_| times.start <= now));
         }
-        let blocks = |node: u32| is_quorate && group.outsiders().any(|outsider| outsider == node);
-        let absences: Vec<_> = roster.absences().filter(|absence| blocks(absence.incarnation.node)).collect();
+        let outsiders = group.outsiders().filter(|_| is_quorate);
+        let outsiders: Vec<_> = outsiders.filter_map(|node| roster.absence_of(instant(now), node)).collect();
+        let absent: Vec<_> = roster.absences().collect();
 
-        for target in members {
-            self.request_fence(target, by);
+        for (target, failed_at) in members {
+            self.request_fence(target, by, failed_at);
         }
         // No administrator helps `--fence-peer` with a lasting fault.
         let is_impatient = (!is_automatic || self.lasting_fault.is_none()) && self.rng.chance(15);
-        for absence in absences {
-            let is_due = now >= us(absence.awaited_until) || is_impatient;
+        for absence in outsiders {
             let node = absence.incarnation.node;
+            let is_due = due_outsiders.contains(&node) || is_impatient && absent.contains(&absence);
             if !is_due || self.nodes[&by].fence_requests.contains(&absence.incarnation) {
                 continue;
             }
@@ -67,22 +80,22 @@ impl Sim {
             if self.nodes[&node].fenced_in_history.is_some_and(|time| time > us(absence.since)) {
                 self.bridge(id).unwrap().roster.confirm_fence(instant(now), absence.incarnation);
             } else {
-                self.check_fence_of_absent(node, by);
+                self.check_fence_of_outsider(node, by);
                 self.node(by).fence_requests.insert(absence.incarnation);
                 let after = 2 * SEC + self.rng.below(4 * SEC);
-                self.schedule(after, Event::FenceAbsent(absence.incarnation, id));
+                self.schedule(after, Event::FenceOutsider(absence.incarnation, id));
             }
         }
     }
 
     /// Node `by` asks for a fence of `target`. Like Pacemaker's fencer, the device carries out the request even if the
     /// bridge gives up the region meanwhile. A slow fence outlasts any partition.
-    fn request_fence(&mut self, target: Incarnation, by: u32) {
+    fn request_fence(&mut self, target: Incarnation, by: u32, failed_at: Micros) {
         if !self.node(by).fence_requests.insert(target) {
             return;
         }
         if self.nodes[&by].fences_peers {
-            self.check_fence_of_member(target, by);
+            self.check_fence_of_member(target, by, failed_at);
         }
         let limit = if self.rng.chance(30) { 15 * SEC } else { 4 * SEC };
         self.schedule_within(limit, Event::Fence(target, by));
@@ -202,18 +215,21 @@ impl Sim {
         }
     }
 
-    /// The request is canceled if the node is no longer absent.
-    pub(crate) fn complete_fence_of_absent(&mut self, absence: Incarnation, by: Incarnation) {
-        self.nodes.get_mut(&by.node).unwrap().fence_requests.remove(&absence);
-        let is_absent = |bridge: &mut Bridge| bridge.roster.absences().any(|one| one.incarnation == absence);
-        if self.is_fenced(by.node) || !self.bridge(by).is_some_and(is_absent) {
+    /// The request is canceled if the node no longer blocks the join, or has a new bridge.
+    pub(crate) fn complete_fence_of_outsider(&mut self, absence: Incarnation, by: Incarnation) {
+        self.node(by.node).fence_requests.remove(&absence);
+        let (now, is_fenced) = (instant(self.now), self.is_fenced(by.node));
+        let Some(Bridge { membership: Some(Membership { group, .. }), roster, .. }) = self.bridge(by) else {
+            return;
+        };
+        let blocks = group.outsiders().any(|node| node == absence.node);
+        if is_fenced || !blocks || !roster.confirm_fence(now, absence) {
             return;
         }
 
+        let joining = group.incarnation();
         self.fence(absence.node);
-        let now = instant(self.now);
-        self.bridge(by).unwrap().roster.confirm_fence(now, absence);
-        self.schedule(0, Event::Timeout(by));
+        self.call(joining, Event::Input(joining, Input::Fenced(absence.node)));
     }
 
     /// Whether this node's storage is fenced.

@@ -17,9 +17,6 @@ mod sim;
 
 use sim::Sim;
 
-/// The violations that the bridge still has.
-const OPEN_FAULTS: &[&str] = &["no fence has ended"];
-
 fn env_number(variable: &str, default: u64) -> u64 {
     std::env::var(variable).ok().and_then(|value| value.parse().ok()).unwrap_or(default)
 }
@@ -37,7 +34,6 @@ fn invariants_hold_under_random_faults() {
         let parts: Vec<_> = (first..first + threads).map(|from| scope.spawn(move || part(from))).collect();
         parts.into_iter().flat_map(|part| part.join().unwrap()).collect()
     });
-    failed.retain(|(_, found)| !OPEN_FAULTS.iter().any(|fault| found.contains(fault)));
     failed.sort_unstable();
     for (seed, found) in failed.iter().take(20) {
         println!("{seed}: {found}");

@@ -13,6 +13,8 @@ use crate::sim::{MS, Micros, SEC, Sim};
 const NEWS_TIME: Micros = 800 * MS;
 /// A node that is back in the ring starts its bridge within this time.
 const BOOT_TIME: Micros = 5 * SEC;
+/// How long `--fence-peer` waits for that bridge.
+const PROOF_TIME: Micros = 10 * SEC;
 
 /// What has happened in the presence of one bridge.
 #[derive(Default)]
@@ -26,7 +28,8 @@ pub(crate) struct Knowledge {
     companions: BTreeSet<u32>,
     /// The nodes that have stopped cleanly, and have been in this bridge's ring ever since.
     stopped_companions: BTreeSet<u32>,
-    arrivals: BTreeMap<u32, Micros>,
+    /// Each entry of a node into the ring.
+    arrivals: Vec<(u32, Micros)>,
 }
 
 impl Sim {
@@ -106,7 +109,7 @@ impl Sim {
         self.engine.can_deliver(node) && self.engine.has_quorum(node) && self.now >= since + NEWS_TIME
     }
 
-    pub(crate) fn check_fence_of_member(&mut self, target: Incarnation, by: u32) {
+    pub(crate) fn check_fence_of_member(&mut self, target: Incarnation, by: u32, failed_at: Micros) {
         if !self.is_informed(by) || !self.engine.same_ring(by, target.node) {
             return;
         }
@@ -114,7 +117,12 @@ impl Sim {
         let (node, knowledge) =
             (&self.nodes[&target.node], &self.nodes[&by].bridge.as_ref().unwrap().knowledge);
         let has_rebooted = self.boots[&target] != node.boot;
-        let is_booting = knowledge.arrivals.get(&target.node).is_some_and(|time| self.now < time + BOOT_TIME);
+        // The wait is granted once for each failure, and can have begun before it.
+        let mut arrivals = knowledge
+            .arrivals
+            .iter()
+            .filter(|(node, time)| *node == target.node && time + PROOF_TIME > failed_at);
+        let is_booting = arrivals.next().is_some_and(|(_, time)| self.now < time + BOOT_TIME);
         let why = match &node.bridge {
             Some(_) if has_rebooted && !self.is_using(target.node) => "has rebooted",
             None if has_rebooted && is_booting => "is about to start its bridge",
@@ -123,12 +131,14 @@ impl Sim {
         self.violation = Some(format!("n{by} fences n{}, which {why}", target.node));
     }
 
-    pub(crate) fn check_fence_of_absent(&mut self, node: u32, by: u32) {
+    pub(crate) fn check_fence_of_outsider(&mut self, node: u32, by: u32) {
         let knowledge = &self.nodes[&by].bridge.as_ref().unwrap().knowledge;
         let in_history =
             knowledge.confirmed_to_pacemaker.contains(&node).then_some("was confirmed to Pacemaker");
-        if let Some(why) = knowledge.idle.get(&node).copied().or(in_history).filter(|_| self.is_informed(by))
-        {
+        let can_answer = self.nodes[&node].bridge.is_some() && self.engine.same_ring(by, node);
+        let is_unused = can_answer && !self.is_using(node) && !self.is_fenced(node);
+        let why = knowledge.idle.get(&node).copied().or(in_history).or(is_unused.then_some("uses no region"));
+        if let Some(why) = why.filter(|_| self.is_informed(by)) {
             self.violation = Some(format!("n{by} fences n{node}, which {why}"));
         }
     }

@@ -51,7 +51,7 @@ pub(crate) enum Event {
     /// The fence device ends an attempt to fence the incarnation. The `u32` is the node that has asked for it.
     Fence(Incarnation, u32),
     /// The fence device ends an attempt to end an absence in the roster of the second incarnation.
-    FenceAbsent(Incarnation, Incarnation),
+    FenceOutsider(Incarnation, Incarnation),
     /// Occurs periodically once all faults have been healed.
     ResetFencedNodes,
 }
@@ -272,7 +272,7 @@ impl Sim {
             }
             Event::Confirm(incarnation, by) => self.confirm_fence(incarnation, by),
             Event::Fence(incarnation, by) => self.complete_fence(incarnation, by),
-            Event::FenceAbsent(absence, by) => self.complete_fence_of_absent(absence, by),
+            Event::FenceOutsider(absence, by) => self.complete_fence_of_outsider(absence, by),
             Event::ResetFencedNodes => {
                 self.reset_fenced_nodes();
                 self.schedule(5 * SEC, Event::ResetFencedNodes);

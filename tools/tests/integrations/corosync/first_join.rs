@@ -75,6 +75,21 @@ fn the_first_join_waits_for_a_consumer_that_has_outlived_its_bridge() {
     cluster.wait_for_links(&[1], "n1");
 }
 
+/// The program fences only the storage, so n3 keeps reporting that it uses the region.
+#[test]
+#[ignore = "cluster tier: needs Corosync"]
+fn a_node_that_has_given_up_is_fenced_if_its_consumer_blocks_the_first_join() {
+    let mut cluster = start_cluster(FENCE_PEER);
+    cluster.lab_command("partition 3");
+    cluster.wait_for_log(3, "gave up the region");
+    cluster.lab_command("heal");
+    cluster.wait_for_quorum();
+
+    assert_eq!(cluster.on(1, "uo2cb bridge join R --timeout 100s 2>&1"), "");
+
+    assert_eq!(cluster.labs.read_or_empty("fences"), "n3\n");
+}
+
 #[test]
 #[ignore = "cluster tier: needs Corosync"]
 fn a_node_is_fenced_for_a_first_join_only_once_and_not_after_a_clean_stop() {

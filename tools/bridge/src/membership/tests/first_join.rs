@@ -33,7 +33,7 @@ fn a_restarted_bridge_blocks_the_join_while_its_node_uses_the_region() {
     assert_eq!(feed(&mut group, 0, input), []);
 
     assert_eq!(bridges.continue_join(&mut group), [3]);
-    assert_eq!(bridges.local().absences().count(), 0, "a node that answers is not fenced");
+    assert_eq!(bridges.local().absences().count(), 0);
 
     bridges.users.clear();
     assert_eq!(bridges.continue_join(&mut group), [0; 0]);
@@ -218,7 +218,6 @@ fn a_report_of_version_2_1_0_is_understood() {
 fn a_fence_ends_only_the_absence_for_which_it_was_started() {
     let mut bridges = Bridges::new(&[1, 2, 3], &[1, 2]);
     let first = bridges.local().absences().next().unwrap();
-    assert_eq!(first.awaited_until, at_ms(30_000));
     bridges.start(3);
     bridges.end(3, Departure::Died);
 

@@ -3,6 +3,7 @@
 mod bridges;
 mod encoding;
 mod fence_confirmation;
+mod fence_delays;
 mod first_join;
 mod joining;
 mod leaving;
