@@ -38,7 +38,6 @@ impl Group {
         if self.stable_since.is_none() {
             self.stable_since = Some(now);
         }
-        self.restart_waits_after_merge(now);
         self.detect_deaths(now);
         self.remove_links();
         self.retry_links(now);
@@ -79,19 +78,6 @@ impl Group {
         for (node, link) in std::mem::take(&mut self.links) {
             if !matches!(link.state, LinkState::Failed(_)) {
                 self.actions.push_back(Action::Unlink(node));
-            }
-        }
-    }
-
-    /// Restarts the `FencePolicy::Wait` time of every dead incarnation when dropped nodes return to the ring. The
-    /// returning nodes may have been in a separate ring with an incarnation that counts as dead here. That
-    /// incarnation may have been up until now, so it needs the full time to give up the region.
-    fn restart_waits_after_merge(&mut self, now: Instant) {
-        let dropped = std::mem::take(&mut self.dropped_nodes);
-        if dropped.iter().any(|node| self.nodes.contains(node)) {
-            let linked = self.links.values_mut().filter_map(|link| link.dead_since.as_mut());
-            for since in linked.chain(self.awaiting_fence.values_mut()) {
-                *since = now;
             }
         }
     }

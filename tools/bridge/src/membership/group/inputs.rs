@@ -93,8 +93,6 @@ impl Group {
         {
             self.ring = None;
         }
-        let down = left.iter().filter(|(_, how)| *how == Departure::NodeDown);
-        self.dropped_nodes.extend(down.map(|(member, _)| member.node));
 
         for (member, how) in left {
             let link = self.links.get_mut(&member.node).filter(|link| link.pid == member.pid);

@@ -66,8 +66,6 @@ pub struct Group {
     /// cannot have evicted this node.
     never_separated: BTreeSet<Member>,
     last_ring: Option<Ring>,
-    /// Nodes that have dropped out of the ring since it was last quorate.
-    dropped_nodes: BTreeSet<u32>,
     view_dirty: bool,
     /// The ring in which this node last sent its view.
     view_sent_in: Option<Ring>,
@@ -143,7 +141,6 @@ impl Group {
             fenced_outsiders: BTreeSet::new(),
             never_separated: BTreeSet::new(),
             last_ring: None,
-            dropped_nodes: BTreeSet::new(),
             view_dirty: false,
             view_sent_in: None,
             lease,

@@ -123,21 +123,18 @@ fn stale_view_does_not_confirm_a_fence() {
     assert!(group.waits_for().contains(&4));
 }
 
-/// Node 1 must restart its wait for the dead node 3 after its own cluster engine was paused. During the
-/// pause, node 3 may have been up in a ring with node 2.
+/// During a pause of node 1, the dead node 3 may have been up in a ring with node 2. The wait for it must not expire.
 #[test]
-fn wait_for_dead_node_restarts_after_a_pause() {
+fn wait_for_dead_node_does_not_outlast_a_missed_ring() {
     let mut group = three_up(WAIT);
     drop_node(&mut group, 1000, R2, &[1, 2], 3);
-    let view_of_2 = |ring| with_fence(WAIT, unfenced(view(2, ring, &[1, 2], &[3]), 3));
-    feed(&mut group, 1000, view_of_2(R2));
+    feed(&mut group, 1000, with_fence(WAIT, unfenced(view(2, R2, &[1, 2], &[3]), 3)));
     feed(&mut group, 9000, members(&[1], &[(2, Departure::NodeDown)], &[]));
-    merge_node(&mut group, 9000, R3, &[1, 2], 2);
-    feed(&mut group, 9000, view_of_2(R3));
-    run(&mut group, 9000, 19_000);
-    assert_eq!(group.unfenced().collect::<Vec<_>>(), [incarnation(3)]);
-    run(&mut group, 19_000, 21_000);
-    assert_eq!(group.unfenced().count(), 0);
+
+    let actions = feed(&mut group, 9000, Input::MissedRing);
+
+    assert!(!actions.contains(&Action::Unlink(3)), "{actions:?}");
+    assert_eq!(group.phase(), Phase::Ended(Some(Reason::MissedRing)));
 }
 
 /// Node 3 returns from a partition, unaware that it was evicted. The wait time has passed, so its link is
