@@ -99,11 +99,7 @@ impl ClusterGroup {
             let name = display_name(&region.name).to_string();
             let Some(membership) = region.membership() else { continue };
             is_first_join |= membership.group.first_join().is_some();
-            if let Some(input) = self
-                .roster
-                .check_reboots(&name, &membership.group)
-                .or_else(|| self.roster.check_first_join(&name, &membership.group))
-            {
+            if let Some(input) = self.roster.advise(&name, &membership.group) {
                 region.handle(Some(input), nodes, reporter);
             }
         }

@@ -42,7 +42,7 @@ impl IdleNodes {
     }
 
     /// Call this after any [`forget`](Self::forget) for the ring of `nodes`.
-    pub(super) fn on_checked_ring(&mut self, nodes: &BTreeSet<u32>) {
+    pub(super) fn on_checked_ring<'a>(&mut self, nodes: impl Iterator<Item = &'a u32>) {
         self.accounted.extend(nodes);
     }
 

@@ -41,6 +41,7 @@ pub(super) struct RingHistory {
     pub(super) companions: BTreeSet<u32>,
     has_lost_quorum: bool,
     cluster_size: usize,
+    /// Has the nodes of the last quorate report.
     pub(super) presence: BTreeMap<u32, Presence>,
 }
 
@@ -57,20 +58,15 @@ impl RingHistory {
         }
     }
 
-    /// Checks the time before the quorate ring of `nodes`. `answers` has what each bridge knows of this node's presence.
+    /// Checks the time before the last report. `answers` has what each bridge knows of this node's presence.
     /// Returns `None` while the result depends on a bridge that has not answered.
-    pub(super) fn check(
-        &self,
-        nodes: &BTreeSet<u32>,
-        answers: &[(u32, Presence)],
-        has_all_answers: bool,
-    ) -> Option<MissedRing> {
+    pub(super) fn check(&self, answers: &[(u32, Presence)], has_all_answers: bool) -> Option<MissedRing> {
         let is_old = |presence: &Presence| presence.since <= self.checked_until;
         let mut confirming = self.companions.clone();
         confirming.extend(answers.iter().filter(|(_, own)| is_old(own)).map(|(node, _)| node));
         let is_quorum = confirming.len() * 2 > self.cluster_size
             || confirming.is_superset(&self.last_quorate_ring)
-            || confirming.is_superset(nodes);
+            || self.presence.keys().all(|node| confirming.contains(node));
 
         // If two nodes have each had quorum without the other, their views or a fence decide which one survives.
         let was_absent = |presence: &Presence| presence.was_absent && !is_old(presence);
@@ -90,10 +86,10 @@ impl RingHistory {
     }
 
     /// Makes the quorate ring `seq` the start of the next check.
-    pub(super) fn advance(&mut self, seq: u64, nodes: &BTreeSet<u32>) {
+    pub(super) fn advance(&mut self, seq: u64) {
         self.checked_until = seq;
-        self.last_quorate_ring.clone_from(nodes);
-        self.companions.clone_from(nodes);
+        self.last_quorate_ring = self.presence.keys().copied().collect();
+        self.companions.clone_from(&self.last_quorate_ring);
         self.has_lost_quorum = false;
     }
 }

@@ -107,7 +107,6 @@ pub struct Roster {
     question: u64,
     /// `None` from the first sign of a ring change until the new ring's id is known.
     ring: Option<Ring>,
-    ring_nodes: BTreeSet<u32>,
     ring_formed_at: Instant,
     quorum: Option<(Ring, bool)>,
     history: RingHistory,
@@ -136,7 +135,6 @@ impl Roster {
             boot,
             question: number,
             ring: None,
-            ring_nodes: BTreeSet::new(),
             ring_formed_at: now,
             quorum: None,
             history: RingHistory::default(),
@@ -161,7 +159,6 @@ impl Roster {
             Input::Ring { ring, nodes, .. } => {
                 self.ring = Some(*ring);
                 self.ring_formed_at = now;
-                self.ring_nodes = nodes.iter().copied().collect();
                 self.arrivals =
                     nodes.iter().map(|node| (*node, *self.arrivals.get(node).unwrap_or(&now))).collect();
                 self.history.companions.retain(|node| nodes.contains(node));
@@ -319,7 +316,7 @@ impl Roster {
         let answers: Vec<_> = self.bridges.iter().filter_map(presence).collect();
         let has_all_answers = self.bridges.values().all(|bridge| bridge.answer(self.question).is_some());
         // A ring without quorum exchanges no reports.
-        let Some(missed) = self.history.check(&self.ring_nodes, &answers, has_all_answers || !quorate) else {
+        let Some(missed) = self.history.check(&answers, has_all_answers || !quorate) else {
             return;
         };
 
@@ -334,9 +331,9 @@ impl Roster {
         }
 
         if quorate {
-            self.history.advance(ring.seq, &self.ring_nodes);
+            self.history.advance(ring.seq);
         }
-        self.idle.on_checked_ring(&self.ring_nodes);
+        self.idle.on_checked_ring(self.arrivals.keys());
         self.is_ring_checked = true;
         self.group_inputs.push_back(Input::Quorum(ring, quorate));
     }
@@ -348,11 +345,6 @@ impl Roster {
 
     fn quorate_ring(&self) -> Option<Ring> {
         self.settled_ring().filter(|(_, quorate)| *quorate).map(|(ring, _)| ring)
-    }
-
-    /// Whether this roster and `group` are in the same quorate ring.
-    fn is_in_step_with(&self, group: &Group) -> bool {
-        self.quorate_ring().is_some_and(|ring| group.ring() == Some((ring, true)))
     }
 
     fn bridges_of(&self, node: u32) -> impl Iterator<Item = &Bridge> {
@@ -471,9 +463,15 @@ impl Roster {
         due
     }
 
-    /// Returns an input for `group` if one of its failed members has rebooted. Call this after each input to either of
-    /// them.
-    pub fn check_reboots(&self, region: &str, group: &Group) -> Option<Input> {
+    /// Returns the next input for `group`. Call this after each input to either of them.
+    pub fn advise(&mut self, region: &str, group: &Group) -> Option<Input> {
+        // In another ring, a report could be outdated, or from a boot before a failed incarnation's.
+        self.quorate_ring().filter(|ring| group.ring() == Some((*ring, true)))?;
+        self.check_reboots(region, group).or_else(|| self.check_first_join(region, group))
+    }
+
+    /// Finds a failed member whose node has rebooted.
+    fn check_reboots(&self, region: &str, group: &Group) -> Option<Input> {
         // Where an operator fences, a confirmation would follow the reboot, and could hit the node's next failure.
         let would_fence = |failed: &Incarnation| group.fences_peers() && failed.node != self.own.node;
         let has_rebooted = |failed: &Incarnation| {
@@ -482,15 +480,12 @@ impl Roster {
             answers.any(|report| report.boot.is_some_and(|boot| failed.is_outside(boot)))
         };
 
-        // In another ring, the report could be from a boot before the incarnation's.
-        let rebooted = group.required_fences().filter(would_fence).find(has_rebooted);
-        rebooted.filter(|_| self.is_in_step_with(group)).map(Input::Ended)
+        group.required_fences().filter(would_fence).find(has_rebooted).map(Input::Ended)
     }
 
-    /// Returns an input for `group` if its first join depends on news from this roster. Call this after each input to
-    /// either of them.
-    pub fn check_first_join(&mut self, region: &str, group: &Group) -> Option<Input> {
-        let known = group.first_join().filter(|_| self.is_in_step_with(group))?;
+    /// Finds the nodes that block a first join, unless the group knows them already.
+    fn check_first_join(&mut self, region: &str, group: &Group) -> Option<Input> {
+        let known = group.first_join()?;
         if known.is_none() {
             self.ask();
         }

@@ -172,8 +172,7 @@ impl Sim {
             if group.poll_timeout().is_some_and(|due| due <= now) {
                 group.handle_timeout(now);
             }
-            let advice = roster.check_reboots(REGION, group);
-            if let Some(input) = advice.or_else(|| roster.check_first_join(REGION, group)) {
+            if let Some(input) = roster.advise(REGION, group) {
                 group.handle(now, input);
             }
             actions.extend(std::iter::from_fn(|| group.poll_action()));

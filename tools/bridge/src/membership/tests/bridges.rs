@@ -101,7 +101,7 @@ impl Bridges {
 
     pub(super) fn continue_join(&mut self, group: &mut Group) -> Vec<u32> {
         self.exchange();
-        while let Some(input) = self.local().check_first_join("R", group) {
+        while let Some(input) = self.local().advise("R", group) {
             feed(group, 0, input);
             self.exchange();
         }

@@ -29,7 +29,7 @@ fn a_restarted_bridge_blocks_the_join_while_its_node_uses_the_region() {
     // The answers that node 1 already has are now out of date.
     bridges.users.push(3);
     let mut group = bridges.new_group();
-    let input = bridges.local().check_first_join("R", &group).unwrap();
+    let input = bridges.local().advise("R", &group).unwrap();
     assert_eq!(feed(&mut group, 0, input), []);
 
     assert_eq!(bridges.continue_join(&mut group), [3]);
@@ -177,7 +177,7 @@ fn a_failed_member_needs_no_fence_only_after_a_reboot_that_leaves_the_region_unu
         let group = joining_after_failure(failed).with_peer_fencing();
 
         let expected = has_ended.then_some(Input::Ended(failed));
-        assert_eq!(bridges.local().check_reboots("R", &group), expected);
+        assert_eq!(bridges.local().advise("R", &group), expected);
     }
 }
 
@@ -187,10 +187,10 @@ fn only_a_bridge_that_would_fence_the_node_accepts_its_reboot() {
     let before_reboot = |node| Incarnation { node, number: Boot(1).incarnation_number(7) };
 
     let without_option = joining_after_failure(before_reboot(3));
-    assert_eq!(bridges.local().check_reboots("R", &without_option), None);
+    assert_eq!(bridges.local().advise("R", &without_option), None);
 
     let rebooted = joining_after_failure(before_reboot(1)).with_peer_fencing();
-    assert_eq!(bridges.local().check_reboots("R", &rebooted), None);
+    assert_eq!(bridges.local().advise("R", &rebooted), None);
 }
 
 #[test]
