@@ -69,7 +69,14 @@ export PCMK_logfile=/run/pacemaker.log
 : >>"$PCMK_logfile"
 tail -qF "$PCMK_logfile" 2>/dev/null &
 say boots
-! grep -q '^ *model: net' "$run/corosync.conf" || while sleep 1; do corosync-qdevice -f 2>/dev/null; done &
+
+has_quorum_device() { grep -qE '^ *(model: |net \{)' "$run/corosync.conf"; }
+! has_quorum_device || while sleep 1; do
+    corosync-cmapctl >/dev/null 2>&1 || continue # the device would only fail to reach Corosync
+    corosync-qdevice -f >>"$run/qdevice.$me" 2>&1
+    code=$?
+    [ ! -e "$run/vote-wait.$me" ] || echo "$code" >>"$run/vote-wait.$me"
+done &
 
 # Prints the number of nodes in Corosync's membership.
 members() { corosync-quorumtool -l 2>/dev/null | grep -v Qdevice | grep -c '^ *[0-9]'; }
@@ -127,6 +134,15 @@ start() {
     echo "$corosync" >/run/corosync.pid
 }
 
+# Waits until the quorum device votes for all reachable nodes. Once Corosync has found them, vote-wait.nN tells the driver
+# that the vote is due, and collects the device's exit statuses. The driver decides when to give up.
+wait_for_vote() {
+    until read -r peers <"$run/peers.$me" && [ "$(corosync-quorumtool -l 2>/dev/null | grep -c ' A,V,')" -ge "$peers" ]; do
+        [ -z "$peers" ] || [ "$(members)" -lt "$peers" ] || : >>"$run/vote-wait.$me"
+        sleep 0.2
+    done
+}
+
 while :; do # restart the daemons, as systemd does
     start
     # Wait until Corosync has found the nodes that the driver says are reachable. This replaces Pacemaker's dc-deadtime.
@@ -134,9 +150,7 @@ while :; do # restart the daemons, as systemd does
     until { read -r peers <"$run/peers.$me" && [ "$(members)" -ge "$peers" ]; } || [ $SECONDS -gt $end ]; do sleep 0.2; done
     if [ ! -e "$run/ready.$me" ]; then # start all nodes together, like `pcs cluster start --all`
         all=$(wc -l <"$run/names")
-        if [ "$peers" = "$all" ] && grep -q '^ *model: net' "$run/corosync.conf"; then # wait for the quorum device's vote
-            until [ "$(corosync-quorumtool -l 2>/dev/null | grep -c ' A,V,')" -ge "$all" ] || [ $SECONDS -gt $end ]; do sleep 0.2; done
-        fi
+        if has_quorum_device && [ ! -e "$run/fail/cut.$me" ]; then wait_for_vote; fi # an isolated node gets no vote
         : >"$run/ready.$me" || write_failed
         until ready=("$run"/ready.n[0-9]*) && [ "${#ready[@]}" -ge "$all" ] || [ $SECONDS -gt $end ]; do sleep 0.1; done
     fi

@@ -111,15 +111,48 @@ impl Driver<'_> {
         let log = output_path(&self.params.common.output.join(self.params.name), node);
         let why = last_error_in(&log);
         let log = escape_path(&log);
+        if usize::from(node) > self.all_nodes().len() {
+            return Err(CommandError::new(format!(
+                "the cluster did not start in the lab: the quorum device's server exited with status {code}: {why}; \
+                 check the installation of corosync-qnetd, and see {log}"
+            )));
+        }
         Err(CommandError::new(format!(
             "the cluster did not start in the lab: the boot script of n{node} exited with status {code}: {why}; \
              see {log}"
         )))
     }
 
+    /// Returns a node that is waiting for the quorum device's first vote, and how often corosync-qdevice has exited
+    /// there during the wait. Of several such nodes, returns the one with the most exits.
+    pub(super) fn node_awaiting_vote(&self) -> Option<(usize, usize)> {
+        let count_exits = |node| {
+            let marker = |name| self.dir.join(format!("{name}.n{}", lab_number(node)));
+            let statuses = fs::read_to_string(marker("vote-wait")).ok()?;
+            if marker("ready").exists() { None } else { Some((node, statuses.lines().count())) }
+        };
+        self.all_nodes().into_iter().rev().filter_map(count_exits).max_by_key(|(_, exits)| *exits)
+    }
+
+    pub(super) fn missing_vote_error(&self, node: usize) -> CommandError {
+        let log =
+            self.params.common.output.join(self.params.name).join(format!("qdevice.n{}", lab_number(node)));
+        let why = last_device_error(&String::from_utf8_lossy(&fs::read(&log).unwrap_or_default()));
+        let name = &self.params.model.nodes()[node];
+        let log = escape_path(&log);
+        CommandError::new(format!(
+            "the cluster did not start in the lab: the quorum device did not vote on {name}: {why}; \
+             check quorum.device in corosync.conf, and see {log}"
+        ))
+    }
+
     /// Builds the error for a cluster that did not start. It quotes the first logged error, because the usual
     /// cause is a setting that Corosync or Pacemaker has rejected.
     pub(super) fn startup_error(&self) -> CommandError {
+        if let Some((node, _)) = self.node_awaiting_vote() {
+            return self.missing_vote_error(node);
+        }
+
         let logged_error = |node| status_parser::first_error(&self.log(node)).map(str::to_owned);
         let why = self.all_nodes().into_iter().find_map(logged_error);
         let why = why.unwrap_or_else(|| last_error_in(&output_path(self.dir, 1)));
@@ -127,6 +160,27 @@ impl Driver<'_> {
         let dir = escape_path(&self.params.common.output.join(self.params.name));
         CommandError::new(format!("the cluster did not start in the lab: {why}; see {dir}/n1.out"))
     }
+}
+
+/// Quotes the last two distinct messages of corosync-qdevice, which often logs a cause and then its consequence.
+fn last_device_error(log: &str) -> String {
+    let mut messages = Vec::new();
+    for line in log.lines() {
+        let words: Vec<_> = line.split_whitespace().collect();
+        // Omit a prefix such as `Jan 09 15:14:29 error`.
+        let message = match &words[..] {
+            [_, _, time, _, message @ ..] if time.matches(':').count() == 2 => message.join(" "),
+            _ => words.join(" "),
+        };
+        if !message.is_empty() && !messages.contains(&message) {
+            messages.push(message);
+        }
+    }
+
+    if messages.is_empty() {
+        return "corosync-qdevice logged no error".into();
+    }
+    messages[messages.len().saturating_sub(2)..].join(" | ").trim_end_matches('.').into()
 }
 
 /// Whether `node` had rebooted at `time`, and no node or daemon had ended since.
@@ -151,6 +205,21 @@ fn is_unexplained_loss(history: &[Entry], node: usize, time: Duration) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn device_error_is_quoted_once_and_without_timestamps() {
+        for (log, expected) in [
+            ("", "corosync-qdevice logged no error"),
+            ("corosync-qdevice: Can't initialize logging.\n", "corosync-qdevice: Can't initialize logging"),
+            (
+                "Jan 09 15:14:28 error   older\nJan 09 15:14:29 crit    cause\nJan 09 15:14:29 error   consequence\n\
+                 Jan 09 15:14:30 crit    cause\n",
+                "cause | consequence",
+            ),
+        ] {
+            assert_eq!(last_device_error(log), expected);
+        }
+    }
 
     #[test]
     fn a_loss_is_unexplained_only_between_a_reboot_and_the_next_fence() {

@@ -21,6 +21,10 @@ const QUERY_INTERVAL: Duration = Duration::from_millis(750);
 const GIVE_UP_PERIOD: Duration = Duration::from_secs(6);
 /// How long the quorum device may need to connect and vote after a boot.
 const FIRST_VOTE_PERIOD: Duration = Duration::from_secs(8);
+/// How long the nodes may wait for the quorum device's first vote. The device's `sync_timeout` extends this limit.
+const VOTE_TIMEOUT: Duration = Duration::from_secs(15);
+/// After this many exits without a vote, corosync-qdevice is assumed to fail at every start.
+const MAX_DEVICE_EXITS: usize = 3;
 /// How long any cluster may take to stabilize. `time_limit` adds time for the cluster's size and its
 /// configured delays.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(150);
@@ -29,6 +33,24 @@ const TIME_PER_INSTANCE: Duration = Duration::from_millis(500);
 const MAX_TIMEOUT_FACTOR: u32 = 4;
 /// After this many failed attempts to stop a resource, the cluster is assumed to retry forever.
 const MAX_STOP_ATTEMPTS: usize = 20;
+
+/// A time limit that CPU starvation extends.
+struct Deadline {
+    limit: Duration,
+    start: Instant,
+    stalled_before: Duration,
+}
+
+impl Deadline {
+    fn after(limit: Duration) -> Self {
+        Self { limit, start: Instant::now(), stalled_before: cpu_stall_time() }
+    }
+
+    fn has_passed(&self) -> bool {
+        let stalled = cpu_stall_time().saturating_sub(self.stalled_before);
+        self.start.elapsed() >= self.limit + stalled.min(self.limit * (MAX_TIMEOUT_FACTOR - 1))
+    }
+}
 
 impl Driver<'_> {
     /// The sets of running nodes that can communicate with each other.
@@ -118,21 +140,26 @@ impl Driver<'_> {
 
     /// Returns the state of each group once all of them are stable.
     pub(super) fn wait_until_stable(&mut self) -> Result<Option<Vec<StableState>>, CommandError> {
-        let limit = self.time_limit();
-        let start = Instant::now();
-        let stalled_before = cpu_stall_time();
+        let deadline = Deadline::after(self.time_limit());
+        let mut vote_deadline = None;
         let mut last_query = Instant::now();
         let mut stable = None::<(Vec<StableState>, Instant)>;
 
-        while start.elapsed()
-            < limit + cpu_stall_time().saturating_sub(stalled_before).min(limit * (MAX_TIMEOUT_FACTOR - 1))
-        {
+        while !deadline.has_passed() {
             let has_changed = self.poll()?;
             if self.replay.injection.is_none()
                 && self.has_logged(&self.all_nodes(), status_parser::NODE_LOST_MESSAGE)
             {
                 self.disturbance = Some("Corosync lost a node before the fault was injected");
                 return Err(CommandError::new("the lab was disturbed"));
+            }
+
+            if let Some((node, exits)) = self.node_awaiting_vote() {
+                let limit = VOTE_TIMEOUT + self.params.model.network().sync_timeout;
+                let vote_deadline = vote_deadline.get_or_insert_with(|| Deadline::after(limit));
+                if exits >= MAX_DEVICE_EXITS || vote_deadline.has_passed() {
+                    return Err(self.missing_vote_error(node));
+                }
             }
 
             let entries = self.history.history.entries();
