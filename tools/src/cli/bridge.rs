@@ -77,7 +77,7 @@ Examples:
         // Files in /etc/uo2cb from 0.4.0 and earlier have the alias.
         #[arg(long = "fence-policy", alias = "fence", value_name = "WHEN", default_value = "confirm", value_parser = fence)]
         fence: FencePolicy,
-        /// Run `PROGRAM NODE` to fence a failed or absent node
+        /// Run `PROGRAM NODE` to fence a failed node, or one that blocks a join
         ///
         /// Exit status 0 confirms the fence. After any other status, or after 120s, the symlink stays and a survivor tries
         /// again. `uo2cb examples ocf/fence-peer` prints such a program for Pacemaker.
