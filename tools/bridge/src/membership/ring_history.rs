@@ -8,7 +8,8 @@
 //! nothing.
 //!
 //! Two nodes are the exception. Each is a quorum by itself, and must survive a quick reboot of the other. There, a ring
-//! was missed only if the peer's bridge says so.
+//! was missed only if the peer's bridge says so. If each node has had quorum without the other, their views or a fence
+//! decide which one survives.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -62,23 +63,23 @@ impl RingHistory {
     /// Returns `None` while the result depends on a bridge that has not answered.
     pub(super) fn check(&self, answers: &[(u32, Presence)], has_all_answers: bool) -> Option<MissedRing> {
         let is_old = |presence: &Presence| presence.since <= self.checked_until;
+        let was_absent = |presence: &Presence| presence.was_absent && !is_old(presence);
         let mut confirming = self.companions.clone();
         confirming.extend(answers.iter().filter(|(_, own)| is_old(own)).map(|(node, _)| node));
-        let is_quorum = confirming.len() * 2 > self.cluster_size
-            || confirming.is_superset(&self.last_quorate_ring)
-            || self.presence.keys().all(|node| confirming.contains(node));
 
-        // If two nodes have each had quorum without the other, their views or a fence decide which one survives.
-        let was_absent = |presence: &Presence| presence.was_absent && !is_old(presence);
-        let has_witness = answers
-            .iter()
-            .any(|(node, own)| was_absent(own) && !self.presence.get(node).is_some_and(was_absent));
+        let is_pair = self.cluster_size == 2;
+        let is_confirmed = self.last_quorate_ring.is_empty()
+            || confirming.len() * 2 > self.cluster_size
+            || self.presence.keys().all(|node| confirming.contains(node))
+            || is_pair && self.presence.values().any(was_absent);
+        // These quorums need not share a node with another one, so a witness overrules them.
+        let is_weak_quorum = is_pair || confirming.is_superset(&self.last_quorate_ring);
 
-        if is_quorum && !self.has_lost_quorum {
+        if is_confirmed && !self.has_lost_quorum {
             Some(MissedRing::No)
-        } else if has_witness {
+        } else if answers.iter().any(|(_, own)| was_absent(own)) {
             Some(MissedRing::Certainly)
-        } else if self.cluster_size == 2 && !self.has_lost_quorum {
+        } else if is_weak_quorum && !self.has_lost_quorum {
             has_all_answers.then_some(MissedRing::No)
         } else {
             has_all_answers.then_some(MissedRing::Possibly)

@@ -42,6 +42,8 @@ pub(crate) struct Membership {
     link_ops: VecDeque<Action>,
     pub(crate) outbox: VecDeque<Message>,
     timeout: Option<Micros>,
+    /// Whether this member has unlinked a failed one.
+    has_evicted: bool,
     pub(crate) fence_times: BTreeMap<Incarnation, FenceTimes>,
 }
 
@@ -130,6 +132,7 @@ impl Sim {
             link_ops: VecDeque::new(),
             outbox: VecDeque::new(),
             timeout: None,
+            has_evicted: false,
             fence_times: BTreeMap::new(),
         });
         self.log(|| format!("n{node} joins as {}", incarnation.number));
@@ -263,6 +266,7 @@ impl Sim {
                     self.violation = Some(format!("n{own} unlinks n{node} without a fence"));
                 }
                 self.evicted.extend(gone.filter(|gone| self.was_up.contains(gone)));
+                self.membership(incarnation).unwrap().has_evicted = true;
             }
             Action::Note(Note::GivenUp(reason)) => {
                 if reason == Reason::MissedRing && self.nodes.len() > 2 && !self.has_enough_witnesses(own) {
@@ -320,8 +324,11 @@ impl Sim {
         // to it.
         let stale = now < bridge.frozen_until + 100 * MS || !delivers;
         let Some(action) = bridge.membership.as_mut().unwrap().link_ops.pop_front() else { return };
+        let has_evicted = bridge.membership.as_ref().unwrap().has_evicted;
         self.log(|| format!("n{} does {action:?}", incarnation.node));
 
+        // One of two nodes that was fenced from its storage in a partition cannot learn that from a later member.
+        let is_harmless = self.nodes.len() == 2 && self.is_fenced(3 - incarnation.node) && !has_evicted;
         let node = self.nodes.get_mut(&incarnation.node).unwrap();
         let mut relinks_evicted = false;
         let answer = match action {
@@ -332,7 +339,7 @@ impl Sim {
                 // therefore allowed while this node is down. This node must not come up while the symlink
                 // exists.
                 let up = node.tree.contains_key(&incarnation.node);
-                relinks_evicted = replaced.is_some() || (up && self.evicted.contains(&other));
+                relinks_evicted = replaced.is_some() || (up && self.evicted.contains(&other) && !is_harmless);
                 if other == incarnation {
                     self.was_up.insert(incarnation);
                     relinks_evicted |=

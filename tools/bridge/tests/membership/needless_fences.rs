@@ -26,7 +26,7 @@ pub(crate) struct Knowledge {
     last_quorate_ring: BTreeSet<u32>,
     /// The nodes that have been in this bridge's ring ever since that one.
     companions: BTreeSet<u32>,
-    /// The nodes that have stopped cleanly, and have been in this bridge's ring ever since.
+    /// The nodes that have stopped cleanly, and were companions then and ever since.
     stopped_companions: BTreeSet<u32>,
     /// Each entry of a node into the ring.
     arrivals: Vec<(u32, Micros)>,
@@ -46,7 +46,7 @@ impl Sim {
         let Some(knowledge) = self.knowledge(node) else { return };
         for (member, _) in left.iter().filter(|(_, how)| *how == Departure::Left) {
             knowledge.idle.insert(member.node, "has stopped cleanly");
-            knowledge.stopped_companions.insert(member.node);
+            knowledge.stopped_companions.extend(knowledge.companions.get(&member.node));
         }
         for (member, _) in joined {
             knowledge.idle.remove(&member.node);

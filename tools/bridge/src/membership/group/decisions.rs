@@ -12,7 +12,9 @@ impl Group {
     pub(super) fn decide(&mut self, now: Instant) {
         match self.phase {
             Phase::Joining | Phase::Up => {}
-            // A departing node still sends its view, because in a new ring the other members wait for every
+            // A member that has joined since this node's fence would link it again. Only a lease needs the view.
+            Phase::Ending(Some(Reason::MissedRing)) if self.lease.is_none() => return,
+            // Any other departing node still sends its view, because in a new ring the other members wait for every
             // view.
             Phase::Ending(_) => {
                 self.send_view();

@@ -87,6 +87,24 @@ fn two_nodes_that_have_both_had_quorum_miss_no_ring() {
 }
 
 #[test]
+fn a_forced_quorum_does_not_overrule_a_witness() {
+    for (other_ring, has_missed) in [(Some(&[2, 3][..]), true), (None, false)] {
+        let mut bridges = Bridges::new(&[1], &[1]);
+        let paused = pause(&mut bridges, None);
+        for node in [2, 3] {
+            reboot(&mut bridges, node);
+        }
+        if let Some(nodes) = other_ring {
+            bridges.form_ring(nodes, true);
+        }
+
+        let inputs = resume(&mut bridges, paused, &[2, 3]);
+
+        assert_eq!(inputs.contains(&Input::MissedRing), has_missed);
+    }
+}
+
+#[test]
 fn a_member_that_has_missed_a_ring_gives_up_and_declares_nobody_dead() {
     let mut group = three_up(FencePolicy::Confirm).with_peer_fencing();
     feed(&mut group, 1, members(&[1], &[(2, Departure::NodeDown), (3, Departure::NodeDown)], &[]));

@@ -89,7 +89,8 @@ impl Layout {
             }
             Self::Pacemaker { .. } => {
                 paths.extend(SCENARIO_FILES.map(|name| dir.join(name)));
-                let markers = ["ready", "off", "random", "peers", "isolated", "losses", "qdevice", "vote-wait"];
+                let markers =
+                    ["ready", "off", "random", "peers", "isolated", "losses", "qdevice", "vote-wait"];
                 paths.extend(
                     (1..=nodes).flat_map(|node| markers.map(|name| dir.join(format!("{name}.n{node}")))),
                 );
