@@ -4,7 +4,7 @@ use std::path::Path;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use uo2cb_sys::fast_clock::{Waiter, unix_now};
+use uo2cb_fast_clock::{Waiter, unix_now};
 use uo2cb_tests::disk_latency_monitor::DiskLatency;
 use uo2cb_tests::guest::{Error, Guest};
 use uo2cb_tests::log_lines::{self, Line};

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use uo2cb_blockio::{Device as _, DirectFile};
 use uo2cb_core::heartbeat::disk::Block;
-use uo2cb_sys::fast_clock::{FastClock, Participant, now, since_boot};
+use uo2cb_fast_clock::{FastClock, Participant, now, since_boot};
 use uo2cb_test_support::heartbeat_peer::FakePeer;
 use uo2cb_test_support::periodic_job::PeriodicJob;
 

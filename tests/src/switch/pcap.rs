@@ -5,7 +5,7 @@ use std::io::{self, Write as _};
 use std::path::Path;
 use std::time::Duration;
 
-use uo2cb_sys::fast_clock::{FastClock, unix_now};
+use uo2cb_fast_clock::{FastClock, unix_now};
 
 const MAGIC: u32 = 0xa1b2_3c4d;
 /// The magic number of a capture with microsecond timestamps, which most programs write.

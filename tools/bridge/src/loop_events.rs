@@ -10,10 +10,10 @@ use std::time::Duration;
 
 use crossbeam_channel::{Receiver, Sender, bounded, unbounded};
 use serde::{Deserialize, Serialize};
+use uo2cb_fast_clock::{since_boot, unix_now};
 use uo2cb_process::spawn;
 use uo2cb_sys::error::CommandError;
 use uo2cb_sys::event_fd::EventFd;
-use uo2cb_sys::fast_clock::{since_boot, unix_now};
 
 use crate::corosync::NodeList;
 use crate::local_node_client::Usage;

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use rustix::process::Pid;
 use uo2cb::{Builder, LogFormat, LogTarget, Node, ShutdownHandle};
+use uo2cb_fast_clock::{FastClock, Waiter};
 use uo2cb_node::control::{self, escape_path};
 use uo2cb_node::daemon_config::{ClockSource, DaemonConfig, Owner, Role};
 use uo2cb_node::mountpoint;
@@ -15,7 +16,6 @@ use uo2cb_process::sd_notify::notify_ready;
 use uo2cb_process::signals::{self, SignalRequest};
 use uo2cb_process::{daemonize, parent_death};
 use uo2cb_sys::error::CommandError;
-use uo2cb_sys::fast_clock::{FastClock, Waiter};
 use uo2cb_sys::hang_detection::run_with_timeout;
 
 use super::cluster_setup;

@@ -8,6 +8,7 @@ use clap::{Args, ValueHint};
 use uo2cb::protocol::{self, Slot, Volume, make};
 use uo2cb_blockio::DirectFile;
 use uo2cb_core::heartbeat::disk::{Block, DecodedBlock, SEQ_LIMIT};
+use uo2cb_fast_clock::Waiter;
 use uo2cb_node::device::clock_claim::LIVENESS_WINDOW;
 use uo2cb_node::device::in_use::DiskWriter;
 use uo2cb_node::device::ocfs2::{Area, Uuid};
@@ -15,7 +16,6 @@ use uo2cb_node::device::slot_layout::{self, SlotArea};
 use uo2cb_process::{json_line, print_text};
 use uo2cb_protocol::utc;
 use uo2cb_sys::error::CommandError;
-use uo2cb_sys::fast_clock::{self, Waiter};
 
 use crate::cli::common_args::SlotArgs;
 
@@ -58,11 +58,11 @@ impl Dump {
         let area = area.map_err(|error| CommandError::at(&self.device, error.with_option_hint()))?;
 
         let clock = DiskWriter::find_clock(&self.device);
-        let start = fast_clock::now(clock.as_ref());
-        let start_unix = fast_clock::unix_now(clock.as_ref());
+        let start = uo2cb_fast_clock::now(clock.as_ref());
+        let start_unix = uo2cb_fast_clock::unix_now(clock.as_ref());
         // Read the wall clock only once, and add monotonic time to it. Otherwise a clock step between the
         // samples would distort their times.
-        let now = || start_unix + (fast_clock::now(clock.as_ref()) - start);
+        let now = || start_unix + (uo2cb_fast_clock::now(clock.as_ref()) - start);
 
         let mut last = self.sample(&device, &area, now())?;
         let mut first = None;

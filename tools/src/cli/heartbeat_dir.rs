@@ -7,9 +7,9 @@ use std::path::PathBuf;
 use uo2cb::protocol::{Status, View};
 use uo2cb_core::unescape_bytes;
 use uo2cb_node::mountpoint::MountedTree;
+use uo2cb_shadow_socket::is_shadow_device;
 use uo2cb_sys::error::CommandError;
 use uo2cb_sys::mountinfo::Mounts;
-use uo2cb_sys::shadow_socket::is_shadow_device;
 
 /// Returns the directory that contains the regions of a node.
 pub(super) fn heartbeat_dir(status: &Status) -> Result<PathBuf, CommandError> {

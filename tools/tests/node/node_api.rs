@@ -21,7 +21,6 @@ use uo2cb::setup::Cluster;
 use uo2cb::{Builder, Error, FastClock, Node, Subscription};
 use uo2cb_core::Errno;
 use uo2cb_node::control::Client;
-use uo2cb_sys::shadow_socket;
 use uo2cb_test_support::poll::TIMEOUT;
 
 use crate::common::{KillOnDrop, TestEnv, require_fuse, until};
@@ -313,7 +312,7 @@ fn the_shadow_creates_no_link_for_a_dead_client() {
     let env = TestEnv::new();
     let node = start_shadow_node(&env);
     let path = format!("{REGION}/n2");
-    let mut tracer = shadow_socket::Connection::connect(&env.mount).unwrap();
+    let mut tracer = uo2cb_shadow_socket::Connection::connect(&env.mount).unwrap();
     let mut dead = env.external("true").spawn().unwrap();
     dead.wait().unwrap();
     link(&node, "n2");
@@ -321,12 +320,13 @@ fn the_shadow_creates_no_link_for_a_dead_client() {
     until("the tied link is removed", || node.list(REGION).unwrap().is_empty());
 
     for (thread, links) in [(dead.id(), 0), (std::process::id(), 1)] {
-        let target = shadow_socket::Target::Path(shadow_socket::TreeKind::Config, path.clone().into());
-        let call = shadow_socket::Call::Symlink(Ok("cluster/c/node/n2".into()));
+        let target =
+            uo2cb_shadow_socket::Target::Path(uo2cb_shadow_socket::TreeKind::Config, path.clone().into());
+        let call = uo2cb_shadow_socket::Call::Symlink(Ok("cluster/c/node/n2".into()));
         tracer
-            .send(&shadow_socket::Request { id: 0, thread, sent: SystemTime::now(), target, call })
+            .send(&uo2cb_shadow_socket::Request { id: 0, thread, sent: SystemTime::now(), target, call })
             .unwrap();
-        until("the node replies", || tracer.receive::<shadow_socket::Reply>().unwrap().is_some());
+        until("the node replies", || tracer.receive::<uo2cb_shadow_socket::Reply>().unwrap().is_some());
 
         assert_eq!(node.list(REGION).unwrap().len(), links);
     }
@@ -337,7 +337,7 @@ fn the_shadow_creates_no_link_for_a_dead_client() {
 fn a_core_dump_in_the_shadow_prevents_no_change() {
     let env = TestEnv::new();
     let node = start_shadow_node(&env);
-    let nodes = env.at(shadow_socket::TreeKind::Config.name()).join("cluster/c/node");
+    let nodes = env.at(uo2cb_shadow_socket::TreeKind::Config.name()).join("cluster/c/node");
     until("the shadow has n2", || nodes.join("n2").exists());
     fs::write(nodes.join("core"), "").unwrap();
     fs::write(nodes.join("n2/core"), "").unwrap();

@@ -11,9 +11,9 @@ mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use uo2cb_fast_clock::unix_now;
 use uo2cb_protocol::{BridgeFencing, make};
 use uo2cb_sys::escaped_names::display_name;
-use uo2cb_sys::fast_clock::unix_now;
 
 pub(super) use self::program::Program;
 use self::program::Run;

@@ -5,9 +5,9 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 use std::{env, fs};
 
+use uo2cb_fast_clock::unix_now;
 use uo2cb_protocol::utc;
 use uo2cb_sys::escape::escape_path;
-use uo2cb_sys::fast_clock::unix_now;
 
 use super::fence_record::FenceRecord;
 use super::node_record::{NodeRecord, is_running, path_for};

@@ -6,9 +6,9 @@ use std::io::{self, Read};
 use std::os::unix::fs::{DirBuilderExt, FileTypeExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
+use uo2cb_fast_clock::FastClock;
 use uo2cb_sys::error::with_context;
 use uo2cb_sys::escape::escape_path;
-use uo2cb_sys::fast_clock::FastClock;
 
 use super::node_record::remove_expired;
 use super::runtime_dir::{files_with_extension, is_private_dir, pid_in_name, runtime_dirs};

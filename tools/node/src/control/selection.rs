@@ -3,9 +3,9 @@
 use std::path::Path;
 use std::time::Instant;
 
+use uo2cb_shadow_socket::is_shadow_device;
 use uo2cb_sys::escape::{escape_path, quote_path};
 use uo2cb_sys::mountinfo::Device;
-use uo2cb_sys::shadow_socket::is_shadow_device;
 
 use super::client::{Failure, REPLY_TIMEOUT};
 use super::discovery::{Found, running};

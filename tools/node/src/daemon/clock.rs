@@ -14,7 +14,7 @@ use rustix::time::{
     Itimerspec, TimerfdClockId, TimerfdFlags, TimerfdTimerFlags, Timespec, timerfd_create, timerfd_settime,
 };
 use uo2cb_core::{Instant, Now};
-use uo2cb_sys::fast_clock::{FastClock, since_boot, unix_now};
+use uo2cb_fast_clock::{FastClock, since_boot, unix_now};
 
 #[derive(Clone, Debug)]
 pub(crate) struct Clock {

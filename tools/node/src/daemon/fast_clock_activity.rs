@@ -1,4 +1,4 @@
-//! Tracks the work in progress of a node on a [fast clock](uo2cb_sys::fast_clock), so that the clock skips only
+//! Tracks the work in progress of a node on a [fast clock](uo2cb_fast_clock), so that the clock skips only
 //! time in which the node would do nothing.
 //!
 //! The node is busy while a disk request is in flight, the network thread has work, or a consumer has not
@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 use parking_lot::{Condvar, Mutex};
 use uo2cb_blockio::{Blocked, FaultClock, Waker};
 use uo2cb_core::{Action, ConsumerId, ItemId, RequestId};
-use uo2cb_sys::fast_clock::{FastClock, Flow, Participant, since_boot};
+use uo2cb_fast_clock::{FastClock, Flow, Participant, since_boot};
 
 /// The most time that is skipped for one blocked call. A call on a hung disk may block forever.
 pub(crate) const MAX_SKIP_PER_CALL: Duration = Duration::from_secs(600);

@@ -8,7 +8,7 @@ use crossbeam_channel::{Receiver, bounded};
 use rustix::process::{getegid, geteuid};
 use uo2cb_core::tree::{Answer, Attr, FileType, Items, Object, Op, TargetError};
 use uo2cb_core::{Caller, ItemId, Name, Refusal, View};
-use uo2cb_sys::fast_clock::FastClock;
+use uo2cb_fast_clock::FastClock;
 
 use super::fast_clock_activity::MAX_SKIP_PER_CALL;
 use super::monitor::Monitor;

@@ -15,9 +15,9 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use rustix::rand::{GetRandomFlags, getrandom};
 use serde_json::json;
+use uo2cb_fast_clock::{FastClock, unix_now};
 use uo2cb_protocol::utc;
 use uo2cb_sys::escape::escape_path;
-use uo2cb_sys::fast_clock::{FastClock, unix_now};
 use uo2cb_sys::range_lock;
 
 use super::fence::exit::worker::Worker;

@@ -3,8 +3,8 @@
 use crossbeam_channel::Sender;
 use uo2cb_core::tree::{Answer, Change};
 use uo2cb_core::{Refusal, View};
+use uo2cb_shadow_socket::{AttributeId, TreeKind};
 use uo2cb_sys::event_fd::EventFd;
-use uo2cb_sys::shadow_socket::{AttributeId, TreeKind};
 
 /// A request that the engine has yet to answer.
 pub(super) struct PendingCall {

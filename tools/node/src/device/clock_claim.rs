@@ -19,8 +19,8 @@ use uo2cb_blockio::{Device, read_any};
 use uo2cb_core::Refusal;
 use uo2cb_core::heartbeat::disk::PERIOD;
 use uo2cb_core::heartbeat::disk::{Block, Extent};
+use uo2cb_fast_clock::FastClock;
 use uo2cb_sys::error::CommandError;
-use uo2cb_sys::fast_clock::FastClock;
 use uo2cb_sys::range_lock;
 
 use crate::error::errno;

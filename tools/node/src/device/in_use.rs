@@ -16,10 +16,10 @@ use rustix::fs::{AtFlags, CWD, FileType, StatxFlags, makedev, statx};
 use uo2cb_blockio::DirectFile;
 use uo2cb_core::heartbeat::disk::DecodedBlock;
 use uo2cb_core::{escape_bytes, unescape_bytes};
+use uo2cb_fast_clock::{FastClock, Waiter};
 use uo2cb_protocol::{Disk, Node, Status, utc};
 use uo2cb_sys::error::{CommandError, warn};
 use uo2cb_sys::escape::escape_path;
-use uo2cb_sys::fast_clock::{FastClock, Waiter};
 use uo2cb_sys::{file_disk, procfs, range_lock};
 
 use super::clock_claim::{self, LIVENESS_WINDOW};

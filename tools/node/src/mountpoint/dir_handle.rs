@@ -14,8 +14,8 @@ use rustix::fs::{
     AtFlags, CWD, FileType, OFlags, PROC_SUPER_MAGIC, Statx, StatxFlags, fstatfs, readlinkat, statx,
 };
 use rustix::io::Errno;
+use uo2cb_fast_clock::unix_now;
 use uo2cb_fusefs::resolve::{Met, Names, Walker, follow};
-use uo2cb_sys::fast_clock::unix_now;
 use uo2cb_sys::hang_detection::try_run_with_timeout;
 use uo2cb_sys::mountinfo::{Id, Mounts};
 use uo2cb_sys::procfs::fd_path;

@@ -4,10 +4,10 @@ use std::path::Path;
 use std::time::Duration;
 
 use clap::Args;
+use uo2cb_fast_clock::Waiter;
 use uo2cb_lab::LabDir;
 use uo2cb_lab::client::query_status;
 use uo2cb_sys::error::CommandError;
-use uo2cb_sys::fast_clock::Waiter;
 
 use crate::cli::common_args;
 use crate::cli::wait::open_clock_for_waiting;

@@ -9,6 +9,7 @@ use clap::{Args, Subcommand};
 use clap_complete::ArgValueCompleter;
 use parking_lot::Mutex;
 use uo2cb::protocol::{Lab, LabNode, LabNodeState, Status, WaitResult};
+use uo2cb_fast_clock::Waiter;
 use uo2cb_lab::LabDir;
 use uo2cb_lab::client::{find_node, query_status};
 use uo2cb_lab::conditions::{Evaluation, check_agreement, check_fenced};
@@ -20,7 +21,6 @@ use uo2cb_node::mountpoint::parallel_map;
 use uo2cb_process::{Progress, json_line, print_text};
 use uo2cb_sys::error::{CommandError, ErrorKind};
 use uo2cb_sys::escaped_names;
-use uo2cb_sys::fast_clock::Waiter;
 
 use super::node_args::{NodeList, parse_nodes};
 use crate::cli::common_args;

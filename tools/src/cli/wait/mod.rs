@@ -8,10 +8,10 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 use uo2cb::protocol::{Event, Region, Status, WaitResult, make};
+use uo2cb_fast_clock::Waiter;
 use uo2cb_node::control::running;
 use uo2cb_process::{Progress, json_line, print_text};
 use uo2cb_sys::error::CommandError;
-use uo2cb_sys::fast_clock::Waiter;
 
 pub(super) use self::clock::open_clock_for_waiting;
 pub(super) use self::condition::{ALL_NODES, Condition, kernel_obstacle, matches_node, split_nodes};

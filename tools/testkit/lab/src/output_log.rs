@@ -4,10 +4,10 @@ use std::fs::File;
 use std::io::{self, Read, Write};
 use std::path::PathBuf;
 
+use uo2cb_fast_clock::{FastClock, unix_now};
 use uo2cb_process::json_line;
 use uo2cb_protocol::{Details, LogLine, Time, make};
 use uo2cb_sys::error::CommandError;
-use uo2cb_sys::fast_clock::{FastClock, unix_now};
 
 use crate::LabDir;
 use crate::tail_file::TailFile;

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 
+use uo2cb_fast_clock::{FastClock, Participant};
 use uo2cb_sys::event_fd::EventFd;
-use uo2cb_sys::fast_clock::{FastClock, Participant};
 
 use super::Impairment;
 use super::port::DelayedFrames;

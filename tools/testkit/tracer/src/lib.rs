@@ -7,7 +7,7 @@
 //!
 //! - If no [`Config::redirections`] apply, the call continues unchanged.
 //! - Otherwise the call continues with the path of the real file.
-//! - If the call is about a tree in a [shadow](uo2cb_sys::shadow_socket), the node provides the result. The thread
+//! - If the call is about a tree in a [shadow](uo2cb_shadow_socket), the node provides the result. The thread
 //!   stays stopped until then, while the tracer serves the other threads.
 //!
 //! The kernel keeps all descriptors and working directories, so fork(2), execve(2) and descriptor passing need no
@@ -25,8 +25,8 @@ mod unsupported;
 use std::io;
 use std::path::PathBuf;
 
+use uo2cb_shadow_socket::TreeKind;
 use uo2cb_sys::escape::strip_errno;
-use uo2cb_sys::shadow_socket::TreeKind;
 
 #[cfg(any(target_arch = "x86_64", target_arch = "aarch64"))]
 pub use ptrace::{Tracer, check_support};

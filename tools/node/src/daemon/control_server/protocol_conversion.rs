@@ -4,8 +4,8 @@ use serde::Serialize;
 use serde_json::Value;
 use uo2cb_core::heartbeat::{Cause, Event, NodeName};
 use uo2cb_core::{Note, Refusal, Topic};
+use uo2cb_fast_clock::{FastClock, unix_now};
 use uo2cb_protocol::{self as protocol, ErrorCode, Line, NodeRef, Refused, Up, Watching, make};
-use uo2cb_sys::fast_clock::{FastClock, unix_now};
 
 use crate::control::error_code;
 use crate::daemon::log::{cause, edge, fields};

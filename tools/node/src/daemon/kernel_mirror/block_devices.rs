@@ -9,7 +9,7 @@ use std::{fs, io};
 use rustix::fs::{AtFlags, CWD, FileType, StatxFlags, major, minor, statx};
 use rustix::io::Errno;
 use uo2cb_blockio::{Device as _, DirectFile, OpenError, read_any};
-use uo2cb_sys::fast_clock::unix_now;
+use uo2cb_fast_clock::unix_now;
 use uo2cb_sys::mountinfo::Mounts;
 use uo2cb_sys::procfs;
 

@@ -9,8 +9,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use uo2cb_core::NodeNum;
+use uo2cb_fast_clock::unix_now;
 use uo2cb_sys::escape::strip_errno;
-use uo2cb_sys::fast_clock::unix_now;
 
 use super::state::{Contents, DeviceUse, MarkerRead};
 use super::synthetic_heartbeat::STEP;

@@ -9,9 +9,9 @@ use std::path::{Path, PathBuf};
 
 use uo2cb_blockio::{Device as _, DirectFile, read_any};
 use uo2cb_core::NodeNum;
+use uo2cb_fast_clock::unix_now;
 use uo2cb_sys::error::with_context;
 use uo2cb_sys::escape::escape_path;
-use uo2cb_sys::fast_clock::unix_now;
 
 use super::block_devices;
 use super::private_disk::Aligned;

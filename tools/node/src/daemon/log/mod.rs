@@ -30,10 +30,10 @@ use rustix::stdio::{stderr, stdout};
 use rustix::thread::gettid;
 use uo2cb_core::heartbeat::{Cause, Event};
 use uo2cb_core::{Level, LocalNode, Note, escape_bytes};
+use uo2cb_fast_clock::{FastClock, unix_now};
 use uo2cb_protocol as protocol;
 use uo2cb_protocol::{Details, LogLine, make};
 use uo2cb_sys::escape::escape_path;
-use uo2cb_sys::fast_clock::{FastClock, unix_now};
 use uo2cb_sys::procfs::fd_path;
 
 pub(crate) use self::embedder_sink::LogCallback;

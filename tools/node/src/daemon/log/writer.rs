@@ -18,9 +18,9 @@ use serde_json::json;
 use uo2cb_core::heartbeat::Event;
 use uo2cb_core::ratelimit::Limiter;
 use uo2cb_core::{Level, NodeNum, Note, escape_control_chars, escape_control_chars_json};
+use uo2cb_fast_clock::{FastClock, unix_now};
 use uo2cb_protocol::{LogLine, make, utc};
 use uo2cb_sys::escape::{escape_path, strip_errno};
-use uo2cb_sys::fast_clock::{FastClock, unix_now};
 
 use super::file;
 use super::rate_limit::{Limit, summary};

@@ -9,9 +9,9 @@ use crossbeam_channel::bounded;
 use parking_lot::Mutex;
 use uo2cb_core::tree::{Items, Object, Op, TargetError};
 use uo2cb_core::{Caller, Errno, ItemId, Name, Refusal, View, escape_bytes};
+use uo2cb_fast_clock::unix_now;
 use uo2cb_fusefs::{Respond, Responder};
 use uo2cb_protocol::{CallFaultState, Details, LogFields, RecordedCall, make};
-use uo2cb_sys::fast_clock::unix_now;
 
 use super::Monitor;
 use crate::call_fault::{CallFault, Effect, MAX_RULES, Wait, too_many_rules};

@@ -11,7 +11,7 @@
 
 use std::time::Duration;
 
-use uo2cb_sys::fast_clock::{FastClock, Flow, since_boot};
+use uo2cb_fast_clock::{FastClock, Flow, since_boot};
 
 /// A typical retransmission timeout of an o2net connection on a LAN. Linux adds the round-trip time, which
 /// includes delayed acknowledgements, to a minimum of 200 ms.

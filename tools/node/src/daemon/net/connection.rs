@@ -13,7 +13,7 @@ use rustix::net::sockopt::{set_tcp_nodelay, set_tcp_user_timeout, socket_error};
 use rustix::net::{AddressFamily, SocketFlags, SocketType, bind, connect, ipproto, socket_with};
 use uo2cb_core::nodeman::Address;
 use uo2cb_core::{ConnectionId, Errno};
-use uo2cb_sys::fast_clock::{FastClock, Flow};
+use uo2cb_fast_clock::{FastClock, Flow};
 
 use super::backoff::{Backoff, Link, Retransmission};
 use crate::daemon::fence;

@@ -6,7 +6,7 @@ use rustix::process::{getegid, geteuid};
 use uo2cb_core::tree::{Answer, Attr, FileType, Forbidden, Object, Op, SetAttr, SetTime, TargetError};
 use uo2cb_core::{Caller, Errno, ItemId, Refusal, Timestamp};
 use uo2cb_fusefs::{Respond, Service};
-use uo2cb_sys::shadow_socket::{
+use uo2cb_shadow_socket::{
     AttributeId, Call, Changes, Metadata, Reply, Request, Success, Target, Time, TreeKind,
 };
 

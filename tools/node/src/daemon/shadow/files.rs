@@ -18,10 +18,10 @@ use rustix::io::Errno;
 use uo2cb_core::tree::{Change, Object, Tree as EngineTree};
 use uo2cb_core::{ItemId, View};
 use uo2cb_fusefs::Service;
+use uo2cb_shadow_socket::{AttributeId, OPEN_DIR, TreeKind};
 use uo2cb_sys::dir_tree;
 use uo2cb_sys::escape::escape_path;
 use uo2cb_sys::procfs::fd_path;
-use uo2cb_sys::shadow_socket::{AttributeId, OPEN_DIR, TreeKind};
 
 use super::view_of;
 use crate::daemon::monitor::Monitor;

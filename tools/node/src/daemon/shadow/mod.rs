@@ -1,4 +1,4 @@
-//! Serves the trees to traced programs on a host without FUSE. [`uo2cb_sys::shadow_socket`] describes the shadow
+//! Serves the trees to traced programs on a host without FUSE. [`uo2cb_shadow_socket`] describes the shadow
 //! and the protocol.
 //!
 //! One thread owns the shadow. It passes each request to the engine, as a FUSE thread would. The engine's changes and
@@ -19,8 +19,8 @@ use crossbeam_channel::{Receiver, unbounded};
 use rustix::event::{PollFd, PollFlags, poll};
 use uo2cb_core::View;
 use uo2cb_core::tree::Change;
+use uo2cb_shadow_socket::{Connection, Reply, Request, TreeKind};
 use uo2cb_sys::event_fd::EventFd;
-use uo2cb_sys::shadow_socket::{self, Connection, Reply, Request, TreeKind};
 
 use self::files::ShadowFiles;
 use super::fence;
@@ -48,7 +48,7 @@ pub(crate) fn start(dir: &Path, monitor: &Arc<Monitor>) -> io::Result<(ShadowQue
 
     let server = Server {
         files: ShadowFiles::create(dir, Arc::clone(monitor))?,
-        listener: shadow_socket::listen(dir)?,
+        listener: uo2cb_shadow_socket::listen(dir)?,
         monitor: Arc::clone(monitor),
         queue: queue.clone(),
         events,

@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
+use uo2cb_fast_clock::unix_now;
 use uo2cb_lab::LabDir;
 use uo2cb_lab::client::send_request;
 use uo2cb_lab::rpc::{LabRequest, ScheduledFault};
 use uo2cb_pacemaker::Scenario;
 use uo2cb_protocol::journal::{FaultLine, TimeZero};
 use uo2cb_sys::error::CommandError;
-use uo2cb_sys::fast_clock::unix_now;
 
 /// Records the start of a run of the stack check. The console and the timeline count time from `started`.
 pub(crate) fn record_run_start(lab_dir: &LabDir, started: Duration) -> Result<(), CommandError> {

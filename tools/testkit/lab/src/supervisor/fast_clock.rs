@@ -6,10 +6,10 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use uo2cb_fast_clock::{FastClock, Participant, Waiter};
 use uo2cb_process::spawn;
 use uo2cb_protocol::LabNodeState;
 use uo2cb_sys::error::CommandError;
-use uo2cb_sys::fast_clock::{FastClock, Participant, Waiter};
 
 use super::node::Node;
 

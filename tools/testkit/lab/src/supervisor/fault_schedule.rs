@@ -4,8 +4,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
+use uo2cb_fast_clock::unix_now;
 use uo2cb_protocol::{Fault, FaultKind};
-use uo2cb_sys::fast_clock::unix_now;
 
 use crate::rpc::{FENCE_ACTION, InjectedFault, ScheduledFault, hold_time, is_delegated};
 

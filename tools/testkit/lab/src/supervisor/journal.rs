@@ -3,11 +3,11 @@
 use std::fs::File;
 use std::io::{self, Write};
 
+use uo2cb_fast_clock::{FastClock, unix_now};
 use uo2cb_process::json_line;
 use uo2cb_protocol::journal::{FaultLine, FaultNames};
 use uo2cb_protocol::violation_names::stack_violation;
 use uo2cb_protocol::{Fault, FaultKind, FaultTarget, Time, Violation, host_name, make};
-use uo2cb_sys::fast_clock::{FastClock, unix_now};
 
 use super::fault_schedule::{FaultSchedule, FaultSet};
 use super::node::Incarnation;

@@ -33,11 +33,11 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, Sender};
+use uo2cb_fast_clock::{FastClock, now, unix_now};
 use uo2cb_process::json_server::{error, reply};
 use uo2cb_protocol::{LabNodeState, Violation, make};
 use uo2cb_sandbox::fallback::Fallback;
 use uo2cb_sys::error::CommandError;
-use uo2cb_sys::fast_clock::{FastClock, now, unix_now};
 use uo2cb_vm::Snapshot;
 
 use self::active_faults::ActiveFaults;

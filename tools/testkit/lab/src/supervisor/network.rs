@@ -10,11 +10,11 @@ use std::time::Duration;
 
 use rustix::fd::OwnedFd;
 use rustix::net::{AddressFamily, SocketFlags, SocketType, bind, socket_with};
+use uo2cb_fast_clock::FastClock;
 use uo2cb_lan::{GATEWAY, Gateway, Impairment, RingPort, Switch, frame, netns};
 use uo2cb_node::setup::PORT;
 use uo2cb_protocol::{Fault, FaultKind};
 use uo2cb_sys::error::CommandError;
-use uo2cb_sys::fast_clock::FastClock;
 
 use crate::config::NetworkMode;
 

@@ -10,11 +10,11 @@ use std::os::unix::net::UnixStream;
 use std::path::Path;
 
 use rustix::process::{Pid, Signal};
+use uo2cb_fast_clock::unix_now;
 use uo2cb_process::daemonize::Report;
 use uo2cb_protocol::{LabNode, LabNodeState, Time, make};
 use uo2cb_sys::error::CommandError;
 use uo2cb_sys::escape::escape_path;
-use uo2cb_sys::fast_clock::unix_now;
 
 use crate::boot_config::BootConfig;
 use crate::rpc::NodeEntry;

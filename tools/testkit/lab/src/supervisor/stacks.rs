@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use crossbeam_channel::{Receiver, bounded};
+use uo2cb_fast_clock::unix_now;
 use uo2cb_protocol::{StackRule, Violation, make};
-use uo2cb_sys::fast_clock::unix_now;
 
 use super::Supervisor;
 

@@ -5,9 +5,9 @@ use std::os::unix::fs::{DirBuilderExt, symlink};
 use std::path::{Path, PathBuf};
 use std::{env, fs, io};
 
+use uo2cb_shadow_socket::TreeKind;
 use uo2cb_sys::error::CommandError;
 use uo2cb_sys::escape::strip_errno;
-use uo2cb_sys::shadow_socket::TreeKind;
 use uo2cb_tracer::{HOSTNAME_FILE, MOUNT_TABLES, Trees};
 
 use crate::config::{Sandbox, TreeSource, etc_hosts};

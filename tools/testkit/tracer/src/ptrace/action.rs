@@ -1,7 +1,7 @@
 //! The ways in which the tracer can handle a system call.
 
 use rustix::io::Errno;
-use uo2cb_sys::shadow_socket::{Call, Target};
+use uo2cb_shadow_socket::{Call, Target};
 
 pub(super) type Args = [u64; 6];
 

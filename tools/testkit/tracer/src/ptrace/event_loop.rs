@@ -10,9 +10,9 @@ use nix::sys::signalfd::{SfdFlags, SignalFd};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::io::Errno;
 use rustix::process::{Pid, WaitOptions, WaitStatus, getpid, set_child_subreaper, wait};
+use uo2cb_shadow_socket::{Call, Connection, Reply, Request, Success, Target};
 use uo2cb_sys::mountinfo::Mounts;
 use uo2cb_sys::procfs::{STOP_SIGNALS, signal_bit};
-use uo2cb_sys::shadow_socket::{Call, Connection, Reply, Request, Success, Target};
 
 use super::action::{Action, Args, Completion, Correction, Failure, Rewrite};
 use super::cpu::Registers;

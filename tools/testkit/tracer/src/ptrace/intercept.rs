@@ -5,7 +5,7 @@ use std::fs;
 use std::os::unix::ffi::OsStringExt;
 
 use rustix::io::Errno;
-use uo2cb_sys::shadow_socket::TreeKind;
+use uo2cb_shadow_socket::TreeKind;
 
 use super::action::{Action, Args, Correction, Failure, Rewrite};
 use super::cpu::LEGACY_READS;

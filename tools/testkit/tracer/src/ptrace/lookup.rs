@@ -5,7 +5,7 @@ use std::os::fd::AsRawFd;
 
 use rustix::fs::{CWD, FileType, Mode, OFlags, ResolveFlags, lstat, open, openat2, readlinkat, stat};
 use rustix::io::Errno;
-use uo2cb_sys::shadow_socket::{AttributeId, Target, TreeKind};
+use uo2cb_shadow_socket::{AttributeId, Target, TreeKind};
 
 use super::action::Failure;
 use super::disk_calls::OWN_PATH_FLAG;

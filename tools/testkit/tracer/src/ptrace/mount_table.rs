@@ -5,8 +5,8 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
+use uo2cb_shadow_socket::TreeKind;
 use uo2cb_sys::mountinfo::{Device, Mounts, SUBTYPE, unescape};
-use uo2cb_sys::shadow_socket::TreeKind;
 
 use super::lookup::Lookup;
 use super::path_map::{PathMap, mount_table_name};

@@ -4,8 +4,8 @@
 use std::os::unix::ffi::OsStringExt;
 use std::path::PathBuf;
 
+use uo2cb_shadow_socket::{AttributeId, OPEN_DIR, TreeKind};
 use uo2cb_sys::mountinfo::Mounts;
-use uo2cb_sys::shadow_socket::{AttributeId, OPEN_DIR, TreeKind};
 
 use crate::{Config, MOUNT_TABLES, Trees};
 

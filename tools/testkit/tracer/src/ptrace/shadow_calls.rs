@@ -3,7 +3,7 @@
 
 use rustix::fs::{FileType, lstat, stat};
 use rustix::io::Errno;
-use uo2cb_sys::shadow_socket::{Call, Changes, MAX_WRITE_BYTES, Metadata, Target, Time, TreeKind};
+use uo2cb_shadow_socket::{Call, Changes, MAX_WRITE_BYTES, Metadata, Target, Time, TreeKind};
 
 use super::action::{Action, Completion, Failure};
 use super::cpu::{self, pair};

@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 
 use parking_lot::Mutex;
 use rustix::thread::futex;
-use uo2cb_sys::fast_clock::detach_clock_at;
+use uo2cb_fast_clock::detach_clock_at;
 
 use super::worker::SpawnFn;
 

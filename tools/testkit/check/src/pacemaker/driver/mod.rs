@@ -14,13 +14,13 @@ use std::path::Path;
 use std::thread;
 use std::time::{Duration, Instant};
 
+use uo2cb_fast_clock::unix_now;
 use uo2cb_lab::LabDir;
 use uo2cb_lab::client::{Subscription, send_request, send_without_reply};
 use uo2cb_lab::rpc::{LabRequest, LabSnapshot, NodeAction};
 use uo2cb_pacemaker::{Replay, Rule, Scenario, Violation};
 use uo2cb_protocol::make;
 use uo2cb_sys::error::CommandError;
-use uo2cb_sys::fast_clock::unix_now;
 
 use super::history_file::HistoryFile;
 use super::outcome::{ScenarioOutcome, ScenarioRun};

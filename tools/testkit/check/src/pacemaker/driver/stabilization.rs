@@ -6,10 +6,10 @@
 
 use std::time::{Duration, Instant};
 
+use uo2cb_fast_clock::unix_now;
 use uo2cb_pacemaker::status_parser::{self, StableState};
 use uo2cb_pacemaker::{Event, Scenario};
 use uo2cb_sys::error::CommandError;
-use uo2cb_sys::fast_clock::unix_now;
 use uo2cb_sys::psi::cpu_stall_time;
 
 use super::{Driver, Group};

@@ -2,7 +2,7 @@
 
 use libc::{c_long, user_regs_struct};
 use nix::sys::ptrace;
-use uo2cb_sys::shadow_socket::Metadata;
+use uo2cb_shadow_socket::Metadata;
 
 use super::pair;
 use crate::ptrace::action::Args;

@@ -8,6 +8,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, Sender, unbounded};
+use uo2cb_fast_clock::unix_now;
 use uo2cb_lab::client::{send_request, send_without_reply};
 use uo2cb_lab::rpc::{LabRequest, NodeAction, ScheduledFault, hold_time};
 use uo2cb_node::CallFault;
@@ -16,7 +17,6 @@ use uo2cb_process::spawn;
 use uo2cb_protocol::{FaultKind, Time};
 use uo2cb_sys::error::CommandError;
 use uo2cb_sys::event_fd::EventFd;
-use uo2cb_sys::fast_clock::unix_now;
 
 use super::Runner;
 use crate::lab::journal_writer::{record_fault, record_heal};

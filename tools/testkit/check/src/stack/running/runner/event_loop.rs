@@ -4,11 +4,11 @@ use std::os::unix::net::UnixStream;
 use std::time::{Duration, Instant};
 
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use uo2cb_fast_clock::unix_now;
 use uo2cb_lab::client::{Subscription, send_request};
 use uo2cb_lab::rpc::{InjectedFault, LabRequest, LabSnapshot};
 use uo2cb_protocol::{StackRule, Violation, make};
 use uo2cb_sys::error::CommandError;
-use uo2cb_sys::fast_clock::unix_now;
 
 use super::action_faults::Hit;
 use super::{Abort, Runner};

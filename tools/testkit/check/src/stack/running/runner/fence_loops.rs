@@ -2,10 +2,10 @@
 
 use std::time::{Duration, Instant};
 
+use uo2cb_fast_clock::unix_now;
 use uo2cb_lab::rpc::Fence;
 use uo2cb_protocol::StackRule;
 use uo2cb_sys::error::CommandError;
-use uo2cb_sys::fast_clock::unix_now;
 
 use super::Runner;
 use crate::stack::config::REGION;

@@ -2,12 +2,12 @@
 
 use std::time::{Duration, Instant};
 
+use uo2cb_fast_clock::unix_now;
 use uo2cb_lab::client::send_request;
 use uo2cb_lab::rpc::{Goal, LabRequest};
 use uo2cb_protocol::{StackRule, Violation, make};
 use uo2cb_sys::error::CommandError;
 use uo2cb_sys::escape::escape_path;
-use uo2cb_sys::fast_clock::unix_now;
 
 use super::{Abort, Runner};
 use crate::lab::lab_command::run_lab_command;

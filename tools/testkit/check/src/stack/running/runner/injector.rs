@@ -7,11 +7,11 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use uo2cb_fast_clock::unix_now;
 use uo2cb_lab::rpc::{ScheduledFault, is_delegated};
 use uo2cb_process::spawn;
 use uo2cb_protocol::FaultKind;
 use uo2cb_sys::error::CommandError;
-use uo2cb_sys::fast_clock::unix_now;
 
 use super::Runner;
 use crate::lab::journal_writer::{record_fault, record_heal};

@@ -43,6 +43,7 @@ use std::fs::File;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+use uo2cb_fast_clock::unix_now;
 use uo2cb_lab::LabDir;
 use uo2cb_lab::client::{Subscription, query_status, send_request};
 use uo2cb_lab::rpc::{Goal, LabRequest, LabSnapshot, ScheduledFault};
@@ -50,7 +51,6 @@ use uo2cb_lab::volume::{self, VolumeSpec};
 use uo2cb_protocol::{Fault, FaultKind, FaultTarget, StackRule, Time, make};
 use uo2cb_sys::error::CommandError;
 use uo2cb_sys::escape::escape_path;
-use uo2cb_sys::fast_clock::unix_now;
 use uo2cb_timeline::recorded_faults;
 
 use self::action_faults::ActionFaults;

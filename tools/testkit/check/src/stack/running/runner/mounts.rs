@@ -8,13 +8,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
+use uo2cb_fast_clock::unix_now;
 use uo2cb_lab::client::send_request;
 use uo2cb_lab::rpc::{Fence, LabAnswer, LabRequest, Membership, ScheduledFault};
 use uo2cb_node::control::Client;
 use uo2cb_protocol::{Fault, FaultKind, FaultTarget, StackRule, make};
 use uo2cb_sys::error::CommandError;
 use uo2cb_sys::escape::escape_path;
-use uo2cb_sys::fast_clock::unix_now;
 use uo2cb_sys::psi::cpu_stall_time;
 
 use super::deadlines::has_expired;

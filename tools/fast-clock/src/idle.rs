@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use super::shared_memory::{FREE, FlowRecord, MAX_FLOWS, Memory, NODE_SLOTS, PAUSED, SLOTS, Slot};
 use super::{FastClock, nanos};
-use crate::range_lock;
+use uo2cb_sys::range_lock;
 
 /// How long to wait in real time for data that may never arrive. For example, a host may send a TCP reset
 /// after its node has exited. Data may also cross a one-way partition in the open direction.

@@ -10,7 +10,7 @@ use std::time::Duration;
 use super::shared_memory::{self, ACTIVE, FREE, MAX_FLOWS, NEVER, NODE_SLOTS, SLOTS, Slot, WAITER};
 use super::stalls::pid_namespace;
 use super::{FastClock, nanos, since_boot};
-use crate::range_lock;
+use uo2cb_sys::range_lock;
 
 /// The longest time that a timer sleeps without reading the clock.
 ///

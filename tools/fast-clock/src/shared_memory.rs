@@ -23,7 +23,7 @@ use rustix::rand::{GetRandomFlags, getrandom};
 use rustix::thread::futex;
 
 use super::truncation::{Registration, detach_clock_at};
-use crate::range_lock;
+use uo2cb_sys::range_lock;
 
 /// The first bytes of a clock file. The `1` is the version of the layout.
 const MAGIC: [u8; 16] = *b"uo2cb clock 1\n\0\0";

@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 use super::idle::Participants;
 use super::shared_memory::{NODE_SLOTS, Slot};
 use super::{FastClock, nanos, since_boot};
-use crate::procfs;
+use uo2cb_sys::procfs;
 
 /// How often the participants are examined while the clock does not skip.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);

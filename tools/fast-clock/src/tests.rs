@@ -169,7 +169,7 @@ fn a_file_is_shared_and_the_slot_of_a_killed_process_is_ignored() {
     assert!(!skips(&one), "the other clock's participant is busy");
 
     // Simulate a killed process: the kernel releases the lock, but the slot is left unchanged.
-    crate::range_lock::unlock(&other.0.mapping.file, participant.index() as u64);
+    uo2cb_sys::range_lock::unlock(&other.0.mapping.file, participant.index() as u64);
     std::mem::forget(participant);
     assert_skips(&one);
 }

@@ -1,5 +1,7 @@
 //! The private protocol between a tracer and a node that has a shadow instead of mounts.
 //!
+//! This crate is internal to uo2cb and unstable: any release may change it. Programs use the `uo2cb` crate.
+//!
 //! A shadow is a directory of the node with these entries:
 //!
 //! - `config`, `sysfs` and `debugfs` have the directories, symlinks and (empty) attributes of the three trees. The
@@ -7,6 +9,7 @@
 //! - [`OPEN_DIR`] has the files that a program gets when it opens an attribute. A file's name identifies the
 //!   attribute, so /proc/PID/fd tells where a write belongs, even after the attribute has been removed.
 //! - [`SOCKET`] carries each [`Request`] and its [`Reply`] as one packet.
+#![cfg_attr(test, allow(clippy::disallowed_methods))]
 
 use std::collections::VecDeque;
 use std::io;
@@ -22,8 +25,8 @@ use rustix::net::{
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use crate::mountinfo::Device;
-use crate::unix_socket::with_short_path;
+use uo2cb_sys::mountinfo::Device;
+use uo2cb_sys::unix_socket::with_short_path;
 
 /// The name of the socket in the shadow.
 pub const SOCKET: &str = "socket";

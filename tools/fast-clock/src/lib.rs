@@ -1,5 +1,7 @@
 //! A clock that skips idle time, shared by any number of threads and processes.
 //!
+//! This crate is internal to uo2cb and unstable: any release may change it. Programs use the `uo2cb` crate.
+//!
 //! The clock is real time plus an offset that only grows. It is therefore never slower than real time, and a
 //! stall of the host takes the same time on this clock as in reality.
 //!
@@ -7,6 +9,7 @@
 //! has work in progress. A node also publishes the byte counts of its TCP connections. While a [`Waiter`]
 //! waits and there is neither work in progress nor data in flight, the waiter advances the offset to the
 //! earliest deadline. In every other case, time passes at its real rate.
+#![cfg_attr(test, allow(clippy::disallowed_methods))]
 
 mod idle;
 mod participant;
@@ -34,7 +37,7 @@ use self::shared_memory::{Mapping, Memory, OpenMode};
 use self::stalls::StallMonitor;
 pub use self::truncation::detach_clock_at;
 pub use self::waiter::Waiter;
-use crate::escape::escape_path;
+use uo2cb_sys::escape::escape_path;
 
 /// A clock that skips idle time, so that a test does not have to wait for timeouts.
 ///
