@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use serde_json::json;
 use uo2cb::Node;
 use uo2cb::setup::Cluster;
-use uo2cb_node::control::Client;
+use uo2cb_control::Client;
 
 const EVENTS: usize = 5_000;
 

@@ -7,7 +7,7 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use uo2cb::{FastClock, SELF_FENCE_STATUS};
-use uo2cb_node::control::{Client, sockets_in};
+use uo2cb_control::{Client, sockets_in};
 
 use super::cluster::{self, Call, Cluster, Region};
 use super::{Node, wait_for};

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, unbounded};
 use parking_lot::Mutex;
-use uo2cb_node::control::{Client, Failure};
+use uo2cb_control::{Client, Failure};
 use uo2cb_protocol::Request;
 use uo2cb_sys::error::CommandError;
 

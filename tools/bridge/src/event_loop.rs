@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use crossbeam_channel::Receiver;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use serde_json::json;
-use uo2cb_node::control::{Client, listen};
+use uo2cb_control::{Client, listen};
 use uo2cb_process::json_server::{self, error, reply};
 use uo2cb_process::sd_notify::notify_ready;
 use uo2cb_process::{exit_on_panic, signals, spawn};

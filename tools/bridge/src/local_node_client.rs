@@ -5,7 +5,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use serde::Deserialize;
-use uo2cb_node::control::{Client, Failure, choose};
+use uo2cb_control::{Client, Failure, choose};
 use uo2cb_protocol::{About, Region, Time, View};
 use uo2cb_sys::error::CommandError;
 use uo2cb_sys::escape::{escape_path, quote_path};

@@ -5,7 +5,7 @@ use std::time::Duration;
 use clap::Args;
 use uo2cb::protocol::{CallFaultState, CallFaults, make};
 use uo2cb::{CallFault, CallFaultError};
-use uo2cb_node::control::{Client, Failure};
+use uo2cb_control::{Client, Failure};
 use uo2cb_process::{json_line, print_text};
 use uo2cb_sys::error::{CommandError, warn};
 

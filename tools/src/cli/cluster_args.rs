@@ -10,12 +10,12 @@ use clap::builder::{OsStringValueParser, TypedValueParser};
 use clap::{Args, ValueHint};
 use uo2cb::setup::{Cluster, Conf, ConfigProblem, Settings};
 use uo2cb_core::escape_control_chars;
-use uo2cb_node::control::escape_path;
 use uo2cb_node::daemon_config::{ClusterSetup, NewRegion};
 use uo2cb_node::device::slot_layout::{self, SlotHints};
 use uo2cb_sandbox::{ClusterFiles, o2cb_defaults};
 use uo2cb_sys::atomic_file::check_contents_not_input;
 use uo2cb_sys::error::CommandError;
+use uo2cb_sys::escape::escape_path;
 use uo2cb_sys::escape::quote_path;
 
 use crate::cli::common_args;

@@ -10,8 +10,8 @@ use uo2cb_fast_clock::{FastClock, Waiter};
 use uo2cb_node::daemon_config::{ClusterSetup, NewRegion};
 use uo2cb_node::device::in_use::{NodeAddress, Slots};
 use uo2cb_node::device::slot_layout::{self, SlotArea, SlotHints};
-use uo2cb_node::mountpoint::parallel_map;
 use uo2cb_sys::error::CommandError;
+use uo2cb_sys::hang_detection::parallel_map;
 
 use super::start_region::explain_refusal;
 

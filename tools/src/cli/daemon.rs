@@ -8,14 +8,13 @@ use std::time::Duration;
 use rustix::process::Pid;
 use uo2cb::{Builder, LogFormat, LogTarget, Node, ShutdownHandle};
 use uo2cb_fast_clock::{FastClock, Waiter};
-use uo2cb_node::control::{self, escape_path};
 use uo2cb_node::daemon_config::{ClockSource, DaemonConfig, Owner, Role};
-use uo2cb_node::mountpoint;
 use uo2cb_process::log_file::{STDERR, open_log};
 use uo2cb_process::sd_notify::notify_ready;
 use uo2cb_process::signals::{self, SignalRequest};
 use uo2cb_process::{daemonize, parent_death};
 use uo2cb_sys::error::CommandError;
+use uo2cb_sys::escape::escape_path;
 use uo2cb_sys::hang_detection::run_with_timeout;
 
 use super::cluster_setup;
@@ -109,9 +108,9 @@ impl Daemon {
     fn start(&self) -> Result<daemonize::Ready<Node>, CommandError> {
         self.install_process_hooks();
 
-        let socket = control::new_socket()
+        let socket = uo2cb_control::new_socket()
             .map_err(|error| CommandError::new(format!("cannot create the control socket: {error}")))?;
-        let dir = mountpoint::canonical(&self.0.dir)?;
+        let dir = uo2cb_control::path_handle::canonical(&self.0.dir).map_err(uo2cb_node::Error::from)?;
         let log = self.open_node_log(&socket)?;
         let clock = self.open_clock(&socket)?;
 
@@ -228,7 +227,7 @@ impl Daemon {
 
         // Test the control socket, because a daemon that has run out of descriptors or threads cannot serve
         // it.
-        control::Client::connect(socket)?.status()?;
+        uo2cb_control::Client::connect(socket)?.status()?;
         Ok(node)
     }
 

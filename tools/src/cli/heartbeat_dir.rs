@@ -5,8 +5,8 @@ use std::os::unix::ffi::OsStringExt;
 use std::path::PathBuf;
 
 use uo2cb::protocol::{Status, View};
+use uo2cb_control::MountedTree;
 use uo2cb_core::unescape_bytes;
-use uo2cb_node::mountpoint::MountedTree;
 use uo2cb_shadow_socket::is_shadow_device;
 use uo2cb_sys::error::CommandError;
 use uo2cb_sys::mountinfo::Mounts;

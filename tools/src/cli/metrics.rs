@@ -5,10 +5,10 @@ use std::path::PathBuf;
 use clap::{Args, ValueHint};
 use uo2cb::protocol::{Disk, Peer, PeerPhase, Region, Status};
 use uo2cb_core::escape_control_chars;
-use uo2cb_node::control::escape_path;
 use uo2cb_process::print_text;
 use uo2cb_sys::atomic_file::write_atomically;
 use uo2cb_sys::error::CommandError;
+use uo2cb_sys::escape::escape_path;
 
 use super::status_text::quorum_holds;
 use crate::cli::common_args::NodeSelector;

@@ -3,8 +3,8 @@
 use std::time::{Duration, Instant};
 
 use uo2cb::protocol::{Status, Time};
+use uo2cb_control::open_clock;
 use uo2cb_fast_clock::{FastClock, unix_now};
-use uo2cb_node::control::open_clock;
 
 /// The default is real time.
 #[derive(Default)]

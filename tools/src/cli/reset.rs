@@ -1,7 +1,7 @@
 //! `uo2cb reset`: returns a node, and its sandbox if it has one, to the state in which it was started.
 
 use clap::Args;
-use uo2cb_node::control::Client;
+use uo2cb_control::Client;
 use uo2cb_process::print_text;
 use uo2cb_protocol::CallFaultState;
 use uo2cb_sandbox::reset::{InitialState, own_node};

@@ -8,14 +8,17 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 use clap_complete::ArgValueCompleter;
-use uo2cb_node::control::{
-    Client, Failure, FenceRecord, Found, UnreachableTrees, choose, escape_path, fence_at, lab_command,
-    own_stale_mounts, running_labs, sockets, take_stale_mounts,
+use uo2cb_control::MountedTree;
+use uo2cb_control::{
+    Client, Failure, FenceRecord, Found, UnreachableTrees, choose, fence_at, lab_command, own_stale_mounts,
+    running_labs, sockets, take_stale_mounts,
 };
-use uo2cb_node::mountpoint::{self, MountedTree, parallel_map};
+use uo2cb_node::mountpoint;
 use uo2cb_process::print_text;
 use uo2cb_sys::error::{CommandError, warn};
+use uo2cb_sys::escape::escape_path;
 use uo2cb_sys::escape::quote_path;
+use uo2cb_sys::hang_detection::parallel_map;
 
 use crate::cli::common_args;
 

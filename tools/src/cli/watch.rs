@@ -15,7 +15,7 @@ use rustix::event::{PollFd, PollFlags, poll};
 use serde::Deserialize;
 use serde_json::json;
 use uo2cb::protocol::{Cause, ErrorCode, Event, Line, NodeRef, Request, Time, Up, Word, make};
-use uo2cb_node::control::{Client, Failure};
+use uo2cb_control::{Client, Failure};
 use uo2cb_process::{json_line, print_text, signals, spawn};
 use uo2cb_sys::error::{CommandError, warn};
 use uo2cb_sys::escaped_names;

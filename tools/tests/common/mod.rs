@@ -28,8 +28,8 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 use uo2cb::protocol::{Event, Line, Status};
+use uo2cb_control::{Client, Failure};
 use uo2cb_core::heartbeat::disk::Block;
-use uo2cb_node::control::{Client, Failure};
 use uo2cb_sys::escape::shell_quote;
 pub use uo2cb_test_support::poll::until;
 use uo2cb_test_support::port::reserve;
@@ -466,7 +466,7 @@ impl Subscriber {
 
 pub fn mounts_below(dir: &Path) -> Vec<PathBuf> {
     let dir = fs::canonicalize(dir).unwrap();
-    let mounts = uo2cb_node::mountpoint::MountedTree::all();
+    let mounts = uo2cb_control::MountedTree::all();
     mounts.into_iter().map(|(point, _)| point).filter(|point| point.starts_with(&dir)).collect()
 }
 

@@ -287,7 +287,7 @@ fn keys_of_a_lab_match_the_documentation() {
         let mut lab: Value = labs.json(&format!("lab --dir {dir} status --json"));
         for node in lab["nodes"].as_array_mut().unwrap().iter_mut().filter(|node| node["fenced_by"].is_null())
         {
-            assert_eq!(node["status"].take()["protocol"], uo2cb_node::control::PROTOCOL);
+            assert_eq!(node["status"].take()["protocol"], uo2cb_control::PROTOCOL);
         }
         printed.add_lines("lab status --json", lab.to_string());
     }

@@ -8,7 +8,7 @@ use std::{fs, thread};
 
 use serde_json::{Value, json};
 use uo2cb::protocol::{Edge, Word};
-use uo2cb_node::control::Failure;
+use uo2cb_control::Failure;
 use uo2cb_test_support::poll::TIMEOUT;
 
 use crate::common::{

@@ -12,7 +12,7 @@ use crossbeam_channel::{Receiver, unbounded};
 use uo2cb::protocol::{Cause, Edge, Event, LogLine};
 use uo2cb::setup::Cluster;
 use uo2cb::{Builder, FenceAction, LogFormat, LogTarget, Node, Subscription};
-use uo2cb_node::control::FenceRecord;
+use uo2cb_control::FenceRecord;
 use uo2cb_test_support::create_executable;
 use uo2cb_test_support::poll::{TIMEOUT, until};
 
@@ -39,7 +39,7 @@ fn run_n2() {
     let Ok(nodes) = env::var(NODES_VAR) else { return };
     let dir = env::current_dir().unwrap();
     let builder = Node::builder()
-        .control(uo2cb_node::control::new_socket().unwrap())
+        .control(uo2cb_control::new_socket().unwrap())
         .log(LogTarget::File(fs::File::create("log").unwrap()), LogFormat::Json)
         .fence(FenceAction::Exec(dir.join("fence")));
 

@@ -16,7 +16,6 @@ use std::time::{Duration, Instant};
 use rustix::fs::{CWD, RenameFlags, renameat_with};
 use rustix::mount::{MountFlags, UnmountFlags, mount, mount_remount, unmount};
 use uo2cb::protocol::{Status, View};
-use uo2cb_node::mountpoint;
 use uo2cb_test_support::create_executable;
 use uo2cb_test_support::poll::until;
 use uo2cb_test_support::restriction::Restriction;
@@ -53,7 +52,7 @@ fn swap_repeatedly(dir: &Path, link: &Path, stop: &AtomicBool) -> (Duration, Opt
 
 /// The mount must never land on the symlink's target, and a rejected mount must leave nothing behind.
 ///
-/// If this process is starved of CPU, the symlink may stay in place for [`mountpoint::SETTLED`]. `mount` is
+/// If this process is starved of CPU, the symlink may stay in place for [`uo2cb_control::path_handle::SETTLED`]. `mount` is
 /// then allowed to follow the symlink, so the attempt is inconclusive and is repeated.
 fn race_mount_against_swaps(env: &TestEnv) {
     let dir = &env.mount;
@@ -85,7 +84,10 @@ fn race_mount_against_swaps(env: &TestEnv) {
         assert!(!text(&output.stderr).contains("panicked"), "{output:?}");
         if found.iter().any(|point| point.ends_with("elsewhere")) {
             let longest = longest.max(linked.map_or(Duration::ZERO, |since| since.elapsed()));
-            assert!(longest >= mountpoint::SETTLED, "followed a symlink that lasted only {longest:?}");
+            assert!(
+                longest >= uo2cb_control::path_handle::SETTLED,
+                "followed a symlink that lasted only {longest:?}"
+            );
             inconclusive += 1;
         }
         for point in found {

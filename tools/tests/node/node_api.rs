@@ -19,8 +19,8 @@ use serde_json::json;
 use uo2cb::protocol::{Edge, Event, Request};
 use uo2cb::setup::Cluster;
 use uo2cb::{Builder, Error, FastClock, Node, Subscription};
+use uo2cb_control::Client;
 use uo2cb_core::Errno;
-use uo2cb_node::control::Client;
 use uo2cb_test_support::poll::TIMEOUT;
 
 use crate::common::{KillOnDrop, TestEnv, require_fuse, until};

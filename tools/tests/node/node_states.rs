@@ -8,7 +8,7 @@ use std::os::unix::process::ExitStatusExt;
 use std::path::PathBuf;
 use std::thread;
 
-use uo2cb_node::control::Client;
+use uo2cb_control::Client;
 use uo2cb_test_support::port::reserve;
 
 use super::top::{assert_clean_exit, top, wait_for_text};

@@ -14,7 +14,7 @@ use rustix::net::sockopt::{Timeout, set_socket_timeout};
 use rustix::net::{AddressFamily, SocketAddrUnix, SocketFlags, SocketType, socket_with};
 use serde_json::json;
 use uo2cb::{Error, Node};
-use uo2cb_node::control::Client;
+use uo2cb_control::Client;
 use uo2cb_test_support::{create_executable, poll};
 
 use crate::common::random_kill::{MARKER_VAR, MarkedProcesses};

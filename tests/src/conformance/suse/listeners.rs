@@ -9,7 +9,7 @@ use std::thread::{self, JoinHandle};
 
 use parking_lot::Mutex;
 use uo2cb::protocol::{Event, Request, Status};
-use uo2cb_node::control::{Client, Failure};
+use uo2cb_control::{Client, Failure};
 
 use crate::guest::Error;
 

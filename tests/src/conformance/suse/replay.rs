@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use tempfile::TempDir;
 use uo2cb::protocol::{PeerPhase, Refused, Request};
-use uo2cb_node::control::{Client, Failure, sockets_in};
+use uo2cb_control::{Client, Failure, sockets_in};
 
 use super::Outcome;
 use super::listeners::{Callback, Listeners, Members, NodeNumbers, members};

@@ -1,6 +1,4 @@
-//! The daemon, which drives one node's engine with real threads, clocks, disks and sockets. It uses two
-//! modules that also work in programs without a node: [`control`](crate::control) for the control socket
-//! protocol, and [`mountpoint`](crate::mountpoint).
+//! The daemon, which drives one node's engine with real threads, clocks, disks and sockets.
 //!
 //! The main modules are:
 //! - `node` starts and stops a node with its threads, mounts and control socket.
@@ -18,6 +16,7 @@ mod caller_signals;
 pub(crate) mod clock;
 mod control_server;
 pub(crate) mod disk;
+mod error_code;
 pub(crate) mod failpoint;
 mod fast_clock_activity;
 pub(crate) mod fence;
@@ -30,6 +29,7 @@ mod mailbox;
 pub(crate) mod monitor;
 pub(crate) mod net;
 pub(crate) mod node;
+mod node_info;
 mod prefault;
 mod record_writer;
 mod reset_request;

@@ -1,4 +1,4 @@
-//! Writes the daemon's [record](crate::control::node_record). The next daemon on the same mount point or socket reads
+//! Writes the daemon's [record](uo2cb_control::node_record). The next daemon on the same mount point or socket reads
 //! it, and logs the reason for a self-fence.
 //!
 //! The file is created and a writer thread is started at node startup. Only that thread writes during a fence, so a
@@ -23,10 +23,11 @@ use uo2cb_sys::range_lock;
 use super::fence::exit::worker::Worker;
 use super::fence::exit::{FenceHook, register};
 use super::log::Log;
+use super::node_info::ServedTree;
 use super::threads;
-use crate::control::node_record::{LOCK_BYTE, NodeRecord, TreeRecord, path_beside, path_for};
-use crate::control::socket_file::remove_record;
-use crate::control::{FenceRecord, ServedTree, state_dir};
+use uo2cb_control::node_record::{LOCK_BYTE, NodeRecord, TreeRecord, path_beside, path_for};
+use uo2cb_control::socket_file::remove_record;
+use uo2cb_control::{FenceRecord, state_dir};
 
 /// How long a fence waits for the writer thread. The fence deadline may cut this wait short.
 const WRITE_TIMEOUT: Duration = Duration::from_millis(300);

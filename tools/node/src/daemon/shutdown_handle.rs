@@ -11,7 +11,6 @@ use parking_lot::Mutex;
 use uo2cb_fusefs::MountHandle;
 
 use super::log::{Log, WeakLog};
-use crate::mountpoint;
 
 /// Requests the shutdown of a node; see [`Node::wait`](crate::Node::wait).
 #[derive(Clone, Debug)]
@@ -74,7 +73,7 @@ impl ShutdownHandle {
     pub fn detach(&self, timeout: Duration) {
         let Some(mounts) = self.mounts.try_lock_for(timeout).map(|mounts| mounts.clone()) else { return };
         // Ignore failures, because the process is about to exit.
-        let _ = mountpoint::run_with_timeout(timeout, move || {
+        let _ = uo2cb_sys::hang_detection::run_with_timeout(timeout, move || {
             for mount in mounts {
                 let _ = mount.unmount();
             }

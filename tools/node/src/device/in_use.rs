@@ -25,8 +25,8 @@ use uo2cb_sys::{file_disk, procfs, range_lock};
 use super::clock_claim::{self, LIVENESS_WINDOW};
 use super::generation_lock;
 use super::slot_layout::SlotArea;
-use crate::control::{Client, Failure, is_stopped, open_clock, sockets_of};
-use crate::mountpoint::parallel_map;
+use uo2cb_control::{Client, Failure, is_stopped, open_clock, sockets_of};
+use uo2cb_sys::hang_detection::parallel_map;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 

@@ -5,9 +5,9 @@ use std::path::Path;
 use clap::Args;
 use uo2cb::Faults;
 use uo2cb::protocol::Request;
+use uo2cb_control::Client;
 use uo2cb_lab::LabDir;
 use uo2cb_lab::client::query_status;
-use uo2cb_node::control::Client;
 use uo2cb_sys::error::CommandError;
 
 use super::node_args::{NodeList, parse_nodes};

@@ -7,10 +7,10 @@ use std::path::{Path, PathBuf};
 use clap::{Args, ValueHint};
 use uo2cb_lab::LabDir;
 use uo2cb_lab::teardown::{logs, remove, remove_runtime_files, stop, would_remove};
-use uo2cb_node::control::escape_path;
 use uo2cb_process::Progress;
 use uo2cb_sys::atomic_file::check_not_input;
 use uo2cb_sys::error::CommandError;
+use uo2cb_sys::escape::escape_path;
 use uo2cb_timeline::{Subject, Timeline};
 
 /// Stop a lab and remove its files

@@ -11,9 +11,9 @@ use uo2cb::protocol::{FaultTarget, Lab, LabNodeState, SERVICE, host_name, make};
 use uo2cb_lab::LabDir;
 use uo2cb_lab::client::{check_nodes, find_node, query_status, send_request};
 use uo2cb_lab::rpc::{LabAnswer, LabRequest, LinkChange, NodeAction};
-use uo2cb_node::mountpoint::parallel_map;
 use uo2cb_process::Progress;
 use uo2cb_sys::error::{CommandError, warn};
+use uo2cb_sys::hang_detection::parallel_map;
 
 use crate::cli::common_args;
 

@@ -21,7 +21,7 @@ use clap::Args;
 use clap_complete::ArgValueCompleter;
 use crossterm::event::{KeyCode, KeyModifiers};
 use parking_lot::Mutex;
-use uo2cb_node::control::{Found, LAB, choose, running_labs, sockets, sockets_in};
+use uo2cb_control::{Found, LAB, choose, running_labs, sockets, sockets_in};
 use uo2cb_sys::error::CommandError;
 
 use self::model::Daemons;

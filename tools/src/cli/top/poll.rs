@@ -10,10 +10,11 @@ use parking_lot::Mutex;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
+use uo2cb_control::{Client, Failure, Found};
 use uo2cb_core::escape_control_chars;
-use uo2cb_node::control::{Client, Failure, Found, escape_path};
 use uo2cb_process::spawn;
 use uo2cb_sys::error::CommandError;
+use uo2cb_sys::escape::escape_path;
 
 use super::model::{Daemons, Health, Update};
 use crate::cli::node_subscription::{Observation, Watcher};

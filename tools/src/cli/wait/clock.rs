@@ -3,8 +3,8 @@
 use std::sync::Once;
 
 use uo2cb::protocol::Clock;
+use uo2cb_control::try_open_clock;
 use uo2cb_fast_clock::FastClock;
-use uo2cb_node::control::try_open_clock;
 use uo2cb_sys::error::warn;
 
 /// Returns `None` if the node or lab has no fast clock, or after a warning that the clock cannot be used.

@@ -8,8 +8,8 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 use uo2cb::protocol::{Event, Region, Status, WaitResult, make};
+use uo2cb_control::running;
 use uo2cb_fast_clock::Waiter;
-use uo2cb_node::control::running;
 use uo2cb_process::{Progress, json_line, print_text};
 use uo2cb_sys::error::CommandError;
 

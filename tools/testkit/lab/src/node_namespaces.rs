@@ -13,7 +13,7 @@ use std::process::Stdio;
 use rustix::fs::{FlockOperation, flock};
 use rustix::process::{PidfdFlags, pidfd_open, setsid};
 use rustix::thread::{ThreadNameSpaceType, move_into_link_name_space, move_into_thread_name_spaces};
-use uo2cb_node::control::Client;
+use uo2cb_control::Client;
 use uo2cb_process::daemonize::close_inherited;
 use uo2cb_sandbox::namespaces::shm;
 use uo2cb_sys::process_tree;

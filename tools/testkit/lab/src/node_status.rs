@@ -1,9 +1,9 @@
 //! Collects the status of all nodes of a lab, and formats lists of nodes.
 
 use serde::Serialize;
-use uo2cb_node::control::Client;
-use uo2cb_node::mountpoint::parallel_map;
+use uo2cb_control::Client;
 use uo2cb_protocol::{Lab, LabNode, LabNodeState};
+use uo2cb_sys::hang_detection::parallel_map;
 
 use crate::state_dir::LabDir;
 

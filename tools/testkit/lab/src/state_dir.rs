@@ -15,7 +15,7 @@ use rustix::process::{Signal, geteuid};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
-use uo2cb_node::control::{Client, LAB};
+use uo2cb_control::{Client, LAB};
 use uo2cb_protocol::{Lab, host_name};
 use uo2cb_sys::error::CommandError;
 use uo2cb_sys::process_handle::ProcessHandle;
@@ -54,7 +54,7 @@ impl LabDir {
         let Some(lab_dir) = found else {
             let mut why = "no lab found; start one with `uo2cb lab up`, or select a lab directory with --dir"
                 .to_owned();
-            for lab in uo2cb_node::control::running_labs() {
+            for lab in uo2cb_control::running_labs() {
                 why += &format!("; a lab is running in {}", uo2cb_sys::escape::escape_path(&lab));
             }
             return Err(CommandError::at(dir, why));

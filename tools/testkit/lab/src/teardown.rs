@@ -6,7 +6,7 @@ use std::os::unix::fs::FileTypeExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use uo2cb_node::control::{Client, Failure, supervisors};
+use uo2cb_control::{Client, Failure, supervisors};
 use uo2cb_node::mountpoint;
 use uo2cb_sandbox::fallback::PrivateDir;
 use uo2cb_sys::dir_tree;

@@ -6,10 +6,10 @@ use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 use std::process::{Output, Stdio};
 
-use uo2cb_node::mountpoint::parallel_map;
 use uo2cb_node::setup::NAME;
 use uo2cb_process::{Progress, print_text, signals};
 use uo2cb_sys::error::CommandError;
+use uo2cb_sys::hang_detection::parallel_map;
 use uo2cb_sys::which;
 
 use crate::client::{self, query_status, send_request};

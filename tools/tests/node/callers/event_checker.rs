@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 
 use serde_json::{Value, json};
-use uo2cb_node::control::Client;
+use uo2cb_control::Client;
 
 /// Region and node.
 pub(crate) type Member = (String, String);

@@ -7,7 +7,7 @@ use std::process::{Child, Command, Stdio};
 
 use rustix::io::Errno;
 use rustix::process::geteuid;
-use uo2cb_node::control::Client;
+use uo2cb_control::Client;
 use uo2cb_test_support::configfs_setup;
 use uo2cb_test_support::poll::{until, until_some};
 

@@ -14,9 +14,9 @@ use uo2cb_core::{Engine, ItemId, Name, Refusal, View, escape_bytes};
 use uo2cb_sys::process_handle::ProcessHandle;
 
 use super::protocol_conversion;
-use crate::control::peer_pid;
 use crate::daemon::in_process_tree::Tree;
 use crate::daemon::monitor::Monitor;
+use uo2cb_control::peer_pid;
 
 /// The limit per client. A cluster stack needs one link for each region.
 const MAX_LINKS: usize = 1024;

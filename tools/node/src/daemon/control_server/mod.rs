@@ -1,4 +1,4 @@
-//! The server side of the [control](crate::control) socket. A single thread serves all clients without
+//! The server side of the [control](uo2cb_control) socket. A single thread serves all clients without
 //! blocking. An idle client therefore needs no thread of its own, and a client that does not read delays only
 //! itself.
 
@@ -33,8 +33,8 @@ use super::monitor::Monitor;
 use super::reset_request::ResetPolicy;
 use super::shutdown_handle::ShutdownHandle;
 use super::threads::{self, ThreadKind};
-use crate::control::NodeInfo;
-use crate::control::socket_file::{listen, remove_record};
+use crate::daemon::node_info::NodeInfo;
+use uo2cb_control::socket_file::{listen, remove_record};
 
 /// How long shutdown waits for clients to read their remaining lines.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);

@@ -7,7 +7,7 @@ use uo2cb_core::{Note, Refusal, Topic};
 use uo2cb_fast_clock::{FastClock, unix_now};
 use uo2cb_protocol::{self as protocol, ErrorCode, Line, NodeRef, Refused, Up, Watching, make};
 
-use crate::control::error_code;
+use crate::daemon::error_code;
 use crate::daemon::log::{cause, edge, fields};
 use crate::daemon::monitor::{InitialState, UpIn};
 

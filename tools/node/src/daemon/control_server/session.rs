@@ -19,12 +19,13 @@ use super::client_consumer::ClientConsumer;
 use super::ephemeral_links::EphemeralLinks;
 use super::outgoing::Outgoing;
 use super::protocol_conversion;
-use crate::call_fault::CallFault;
-use crate::control::{MAX_LINE_BYTES, NodeInfo};
 use crate::daemon::monitor::{Monitor, SubscriptionOptions};
+use crate::daemon::node_info::NodeInfo;
 use crate::daemon::reset_request::{ResetPolicy, ResetReply};
 use crate::daemon::shutdown_handle::ShutdownHandle;
 use crate::daemon::{failpoint, status};
+use uo2cb_control::CallFault;
+use uo2cb_control::MAX_LINE_BYTES;
 
 #[derive(Debug)]
 pub(super) struct Backend {

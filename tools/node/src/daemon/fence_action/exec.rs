@@ -27,13 +27,13 @@ use uo2cb_sys::hang_detection::try_run_with_timeout;
 use uo2cb_sys::procfs::fd_path;
 use uo2cb_sys::which;
 
-use crate::control::fence_record::reason;
 use crate::daemon::fence::exit::worker::Worker;
 use crate::daemon::fence::exit::{FenceHook, register, remaining_time};
 use crate::daemon::fence::identity::NodeIdentity;
 use crate::daemon::log::Log;
 use crate::daemon::threads;
 use crate::error::Error;
+use uo2cb_control::fence_record::reason;
 
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
 /// A fence stops waiting for the program's start this long before its deadline, so that the log can still be written.

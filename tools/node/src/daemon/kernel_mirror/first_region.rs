@@ -19,11 +19,11 @@ use super::region_name::RegionName;
 use super::state::{Contents, CrashWait};
 use super::synthetic_heartbeat::STEP;
 use super::{Shared, block_devices, boot_id, uptime};
-use crate::control::state_dir;
 use crate::daemon::in_process_tree::Tree;
 use crate::daemon::threads::{self, ThreadKind};
 use crate::device::ocfs2::{AreaError, heartbeat_area};
 use crate::error::errno;
+use uo2cb_control::state_dir;
 
 /// A file in the state directory. It has the boot ID for as long as the kernel has regions with the disk heartbeat.
 const RECORD_FILE: &str = "disk-heartbeat";

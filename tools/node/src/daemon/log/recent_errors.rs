@@ -9,7 +9,7 @@ use uo2cb_core::{Caller, Note};
 use uo2cb_protocol::{Refusal, make};
 
 use super::details;
-use crate::control::error_code;
+use crate::daemon::error_code;
 
 const MAX_ENTRIES: usize = 16;
 

@@ -14,9 +14,9 @@ use uo2cb_fusefs::{Respond, Responder};
 use uo2cb_protocol::{CallFaultState, Details, LogFields, RecordedCall, make};
 
 use super::Monitor;
-use crate::call_fault::{CallFault, Effect, MAX_RULES, Wait, too_many_rules};
 use crate::daemon::caller_signals::{InterruptOn, is_interrupted};
 use crate::daemon::threads::{self, ThreadKind};
+use uo2cb_control::call_fault::{CallFault, Effect, MAX_RULES, Wait, too_many_rules};
 
 /// The number of calls that a node remembers while it has rules.
 const MAX_HISTORY: usize = 10_000;

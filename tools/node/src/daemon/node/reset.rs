@@ -4,8 +4,8 @@ use crossbeam_channel::{Receiver, Select};
 use uo2cb_core::Config;
 
 use super::{LOG_FLUSH_TIMEOUT, Node};
-use crate::call_fault::CallFault;
 use crate::daemon::reset_request::ResetReply;
+use uo2cb_control::CallFault;
 
 /// The options that a reset applies again, and the requests to do so.
 pub(super) struct Resets {

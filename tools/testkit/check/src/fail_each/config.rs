@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use uo2cb_node::CallFault;
+use uo2cb_control::CallFault;
 
 use super::fault::Fault;
 use super::ignored::IgnoredRule;

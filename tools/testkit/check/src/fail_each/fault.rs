@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use uo2cb_node::CallFault;
+use uo2cb_control::CallFault;
 use uo2cb_protocol::RecordedCall;
 use uo2cb_sys::error::CommandError;
 

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use uo2cb_node::{CallFault, CallFaultError};
+use uo2cb_control::{CallFault, CallFaultError};
 
 use super::fault::Fault;
 use super::rules::Rule;

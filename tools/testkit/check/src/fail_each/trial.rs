@@ -9,9 +9,9 @@ use std::{fs, thread};
 use rustix::process::{getpid, set_child_subreaper};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use uo2cb_control::CallFault;
+use uo2cb_control::{Client, running};
 use uo2cb_core::unescape_bytes;
-use uo2cb_node::CallFault;
-use uo2cb_node::control::{Client, running};
 use uo2cb_protocol::{RecordedCall, TreeSnapshot};
 use uo2cb_sys::error::CommandError;
 

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use uo2cb_node::control::Client;
+use uo2cb_control::Client;
 use uo2cb_protocol::{CallFaultState, LabNodeState};
 use uo2cb_sys::hang_detection::run_with_timeout;
 

@@ -7,7 +7,7 @@ use std::os::unix::net::UnixStream;
 use std::time::Duration;
 
 use rustix::process::{Pid, Signal};
-use uo2cb_node::control::peer_pid;
+use uo2cb_control::peer_pid;
 use uo2cb_sys::process_handle::ProcessHandle;
 use uo2cb_sys::process_tree::{self, Stopped};
 use uo2cb_sys::procfs::{self, state_and_parent};

@@ -22,10 +22,10 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use serde_json::json;
+use uo2cb_control::{Client, Failure};
 use uo2cb_core as core;
 use uo2cb_core::{Name, NodeNum, NodeSet};
 use uo2cb_fast_clock::unix_now;
-use uo2cb_node::control::{Client, Failure};
 use uo2cb_node::setup::Member;
 use uo2cb_process::spawn;
 use uo2cb_protocol::{Edge, NodeRef, ObservationGap, Request, Time, Up, Violation, make};

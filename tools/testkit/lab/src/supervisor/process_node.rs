@@ -11,7 +11,7 @@ use std::process::{Child, Command};
 use rustix::fd::{AsFd, OwnedFd};
 use rustix::process::{Pid, Signal, set_parent_process_death_signal};
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
-use uo2cb_node::control::FenceRecord;
+use uo2cb_control::FenceRecord;
 use uo2cb_node::daemon_config::DaemonConfig;
 use uo2cb_node::{Error, SELF_FENCE_STATUS, mountpoint};
 use uo2cb_process::daemonize::{Report, runnable_exe, spawn_node};

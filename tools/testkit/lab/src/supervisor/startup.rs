@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use crossbeam_channel::{TryRecvError, bounded, unbounded};
 use rustix::process::{DumpableBehavior, Resource, Rlimit, getrlimit, set_dumpable_behavior, setrlimit};
 use rustix::thread::UnshareFlags;
-use uo2cb_node::control::Client;
+use uo2cb_control::Client;
 use uo2cb_node::mountpoint;
 use uo2cb_process::daemonize::{self, Ready};
 use uo2cb_process::{json_server, parent_death, signals, spawn};
@@ -113,7 +113,7 @@ impl Supervisor {
     ) -> Result<Self, CommandError> {
         let failed = |error: std::io::Error| CommandError::at(lab_dir.path(), error);
         DirBuilder::new().mode(0o700).create(lab_dir.runtime_dir()).map_err(failed)?;
-        uo2cb_node::control::claim_lab(lab_dir.path()).map_err(failed)?;
+        uo2cb_control::claim_lab(lab_dir.path()).map_err(failed)?;
         let mut journal = Journal::new(lab_dir, config.node_names.clone()).map_err(failed)?;
 
         let in_user_namespace = needs_user_namespace(lab_dir, config);
@@ -127,7 +127,7 @@ impl Supervisor {
         signals::on_termination(move || {
             let _ = stop.send(Event::Shutdown("received a signal".into()));
         })?;
-        let listener = uo2cb_node::control::listen(&lab_dir.supervisor_socket()).map_err(failed)?;
+        let listener = uo2cb_control::listen(&lab_dir.supervisor_socket()).map_err(failed)?;
         let request_sender = sender.clone();
         json_server::serve(listener, move |Accepted(request), client| {
             let _ = request_sender.send(Event::Request(request, client));

@@ -16,7 +16,7 @@ use std::{io, thread};
 use parking_lot::Mutex;
 use rustix::io::Errno;
 use serde_json::json;
-use uo2cb_node::control::{Client, Failure, Found, sockets_in};
+use uo2cb_control::{Client, Failure, Found, sockets_in};
 use uo2cb_process::json_line;
 use uo2cb_protocol::Request;
 use uo2cb_sys::error::warn;

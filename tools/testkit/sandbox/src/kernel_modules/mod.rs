@@ -15,7 +15,7 @@ use std::{fs, io};
 
 use rustix::mount::{UnmountFlags, unmount};
 use rustix::process::geteuid;
-use uo2cb_node::control::{Found, sockets_in};
+use uo2cb_control::{Found, sockets_in};
 use uo2cb_sys::error::CommandError;
 
 use self::module_files::mounts_of;

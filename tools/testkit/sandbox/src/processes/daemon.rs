@@ -6,8 +6,8 @@ use std::process::Command;
 use std::time::Duration;
 
 use rustix::process::{Pid, Signal, WaitOptions, WaitStatus, kill_process, waitpid};
+use uo2cb_control::{Client, FenceRecord, sockets_in};
 use uo2cb_node::SELF_FENCE_STATUS;
-use uo2cb_node::control::{Client, FenceRecord, sockets_in};
 use uo2cb_node::daemon_config::{DaemonConfig, Mounting};
 use uo2cb_process::{daemonize, parent_death};
 use uo2cb_sys::error::CommandError;

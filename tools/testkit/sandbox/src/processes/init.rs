@@ -9,7 +9,7 @@ use std::path::Path;
 
 use rustix::fs::Mode;
 use rustix::process::{Pid, WaitOptions, WaitStatus, umask, wait, waitpid};
-use uo2cb_node::control::listen;
+use uo2cb_control::listen;
 use uo2cb_node::{HeartbeatProxies, mountpoint};
 use uo2cb_process::log_file::open_log;
 use uo2cb_process::{print_text, set_title, spawn};

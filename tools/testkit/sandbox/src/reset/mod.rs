@@ -14,7 +14,7 @@ use std::{fs, io};
 
 use rustix::system::{sethostname, uname};
 use serde::{Deserialize, Serialize};
-use uo2cb_node::control::{Client, Failure, Found, sockets_in};
+use uo2cb_control::{Client, Failure, Found, sockets_in};
 use uo2cb_sys::dir_tree::SavedFiles;
 use uo2cb_sys::error::CommandError;
 

@@ -10,11 +10,11 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use serde_json::json;
+use uo2cb_control::{Client, Failure};
 use uo2cb_fast_clock::unix_now;
 use uo2cb_lab::LabDir;
 use uo2cb_lab::client::send_request;
 use uo2cb_lab::rpc::LabRequest;
-use uo2cb_node::control::{Client, Failure};
 use uo2cb_protocol::{Edge, Line, Request};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(10);

@@ -8,11 +8,11 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, Sender, unbounded};
+use uo2cb_control::CallFault;
+use uo2cb_control::{Client, Failure};
 use uo2cb_fast_clock::unix_now;
 use uo2cb_lab::client::{send_request, send_without_reply};
 use uo2cb_lab::rpc::{LabRequest, NodeAction, ScheduledFault, hold_time};
-use uo2cb_node::CallFault;
-use uo2cb_node::control::{Client, Failure};
 use uo2cb_process::spawn;
 use uo2cb_protocol::{FaultKind, Time};
 use uo2cb_sys::error::CommandError;

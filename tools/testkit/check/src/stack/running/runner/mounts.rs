@@ -8,10 +8,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
+use uo2cb_control::Client;
 use uo2cb_fast_clock::unix_now;
 use uo2cb_lab::client::send_request;
 use uo2cb_lab::rpc::{Fence, LabAnswer, LabRequest, Membership, ScheduledFault};
-use uo2cb_node::control::Client;
 use uo2cb_protocol::{Fault, FaultKind, FaultTarget, StackRule, make};
 use uo2cb_sys::error::CommandError;
 use uo2cb_sys::escape::escape_path;

@@ -8,11 +8,13 @@ use std::{env, fs};
 use uo2cb_fast_clock::unix_now;
 use uo2cb_protocol::utc;
 use uo2cb_sys::escape::escape_path;
+use uo2cb_sys::hang_detection::run_with_timeout;
 
 use super::fence_record::FenceRecord;
+use super::mounted_tree::MountedTree;
 use super::node_record::{NodeRecord, is_running, path_for};
+use super::path_handle::canonical;
 use super::runtime_dir::{LAB, is_private_dir, private_runtime_dirs, state_dir};
-use crate::mountpoint::{MountedTree, canonical, run_with_timeout};
 
 /// How long an error mentions a node that the command has not selected, or one that has lost its owner.
 const RECENT_AGE: Duration = Duration::from_secs(3600);

@@ -6,13 +6,15 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
 use uo2cb_sys::escape::escape_path;
+use uo2cb_sys::hang_detection::parallel_map;
 use uo2cb_sys::mountinfo::{Device, Mounts};
 
 use super::client::Client;
 use super::lab_discovery::{has_own_runtime_dir, records_of_own_lab, supervisors};
+use super::mounted_tree::{MountedTree, wait_while_mounting};
 use super::node_record::{EXTENSION, NodeRecord, TreeRecord, is_running, path_beside, path_for};
+use super::path_handle::canonical;
 use super::runtime_dir::{files_with_extension, private_runtime_dirs, sockets};
-use crate::mountpoint::{MountedTree, canonical, parallel_map, wait_while_mounting};
 
 /// The stale mounts of the record's daemon. The parents of its mount points may have been renamed.
 fn stale_mounts_of(record: &NodeRecord, mounts: &Mounts) -> Vec<PathBuf> {

@@ -77,22 +77,6 @@ fn hidden_reason(mounts: &Mounts, tree: &ServedTree) -> Option<&'static str> {
     }
 }
 
-/// The mount point and device number of each tree in `reply`, for a node that has no record.
-pub(super) fn mounts_from_reply(reply: &protocol::About, pid: Option<u32>) -> Vec<(PathBuf, Device)> {
-    let node_mounts = pid.and_then(|pid| Mounts::of_process(pid).ok());
-    let mounts = node_mounts.or_else(|| Mounts::read().ok()).unwrap_or_default();
-    let ours: Vec<_> = mounts.iter().filter(|mount| mount.ours).collect();
-    let tree = |device: &String| {
-        let device: Device = device.parse().ok()?;
-        // If several mounts are stacked on one path, the last mountinfo line is the topmost.
-        ours.iter()
-            .rev()
-            .find(|mount| mount.device == device)
-            .map(|mount| (mount.point.clone(), mount.device))
-    };
-    reply.devices.values().filter_map(tree).collect()
-}
-
 #[cfg(test)]
 mod tests {
     use std::ffi::OsString;

@@ -15,7 +15,7 @@ const LINK_CALLS: [&str; 4] = ["symlink-own", "symlink-peer", "unlink-own", "unl
 const MAX_RULE_BYTES: usize = 1024;
 const MAX_ERRNO: i32 = 133;
 /// The number of rules that a node accepts.
-pub(crate) const MAX_RULES: usize = 64;
+pub const MAX_RULES: usize = 64;
 /// Second names that errno.h has for an error.
 const ERRNO_ALIASES: [(&str, &str); 3] =
     [("ENOTSUP", "EOPNOTSUPP"), ("EWOULDBLOCK", "EAGAIN"), ("EDEADLOCK", "EDEADLK")];
@@ -28,7 +28,8 @@ const KERNEL_DIRS: [(&str, &str); 5] = [
     ("/sys/o2cb", "/fs/o2cb"),
 ];
 
-pub(crate) fn too_many_rules() -> String {
+/// The error for more than [`MAX_RULES`] rules.
+pub fn too_many_rules() -> String {
     format!("a node can have at most {MAX_RULES} call faults; remove them with `none`")
 }
 
@@ -36,7 +37,7 @@ pub(crate) fn too_many_rules() -> String {
 /// [`CallFault::HELP`]:
 ///
 /// ```
-/// # use uo2cb_node as uo2cb;
+/// # use uo2cb_control as uo2cb;
 /// let second_node_fails: uo2cb::CallFault = "mkdir:node/*=ENOMEM@2".parse()?;
 /// # Ok::<(), uo2cb::CallFaultError>(())
 /// ```
@@ -45,13 +46,17 @@ pub struct CallFault {
     text: String,
     calls: Vec<&'static str>,
     pattern: String,
-    pub(crate) effect: Effect,
+    #[doc(hidden)]
+    pub effect: Effect,
     /// The numbers of the matching calls that are affected, counted from 1.
-    pub(crate) numbers: RangeInclusive<u64>,
+    #[doc(hidden)]
+    pub numbers: RangeInclusive<u64>,
 }
 
+/// What a rule does to a call.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Effect {
+pub enum Effect {
+    /// Fails the call with this error.
     Fail(Errno),
     /// Blocks the caller before the call takes effect.
     Before(Wait),
@@ -59,8 +64,10 @@ pub(crate) enum Effect {
     After(Wait),
 }
 
+/// How long a rule blocks the caller.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Wait {
+pub enum Wait {
+    /// For this time.
     For(Duration),
     /// Until a signal arrives or the rule is removed.
     Hang,

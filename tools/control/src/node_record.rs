@@ -25,7 +25,7 @@ use super::runtime_dir::files_with_extension;
 
 pub(super) const EXTENSION: &str = "fence";
 /// The byte that the daemon locks.
-pub(crate) const LOCK_BYTE: u64 = 0;
+pub const LOCK_BYTE: u64 = 0;
 /// A record holds a few paths, some of them as JSON arrays of byte values.
 const MAX_BYTES: u64 = 256 * 1024;
 /// How long the record of a daemon that is gone is kept.
@@ -36,31 +36,35 @@ const LEGACY_RESTART_MARKER: &[u8] = b" ";
 /// Releases up to 1.0.0 wrote only `place`, `pid`, `time`, `why` and `restarted`, and only after a self-fence.
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct NodeRecord {
+pub struct NodeRecord {
     /// A random number that identifies the daemon, unlike its PID.
-    pub(crate) id: u64,
+    pub id: u64,
     /// The first mount point or, without one, the control socket.
-    pub(crate) place: String,
-    pub(crate) pid: u64,
-    pub(crate) socket: String,
-    pub(crate) mounts: Vec<TreeRecord>,
+    pub place: String,
+    /// The daemon's PID.
+    pub pid: u64,
+    /// The path of the control socket.
+    pub socket: String,
+    /// The daemon's trees.
+    pub mounts: Vec<TreeRecord>,
     /// Whether the state directory has a copy, because a self-fence reboots the host.
-    pub(crate) is_durable: bool,
+    pub is_durable: bool,
     /// When the daemon has self-fenced or lost its owner.
-    pub(crate) time: String,
+    pub time: String,
     /// The reason for a self-fence.
-    pub(crate) why: Option<String>,
+    pub why: Option<String>,
     /// Why the daemon has stopped, if no stop was requested.
-    pub(crate) stopped: Option<String>,
+    pub stopped: Option<String>,
     /// Whether a later daemon has started successfully at the same place.
-    pub(crate) restarted: bool,
+    pub restarted: bool,
     /// The last daemon that has self-fenced at this place before this one started.
-    pub(crate) previous: Option<Box<NodeRecord>>,
+    pub previous: Option<Box<NodeRecord>>,
 }
 
+/// One tree of a daemon.
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct TreeRecord {
+pub struct TreeRecord {
     /// Empty until the daemon has mounted all its trees.
     device: String,
     /// The path as an array of byte values, because it need not be UTF-8.
@@ -68,7 +72,8 @@ pub(crate) struct TreeRecord {
 }
 
 impl TreeRecord {
-    pub(crate) fn new(point: &Path, device: Option<Device>) -> Self {
+    /// `device` is `None` before the mount.
+    pub fn new(point: &Path, device: Option<Device>) -> Self {
         let device = device.map(|device| device.to_string()).unwrap_or_default();
         Self { device, point: point.as_os_str().as_bytes().to_owned() }
     }
@@ -85,7 +90,7 @@ impl TreeRecord {
 
 impl NodeRecord {
     /// Returns `None` unless `path` is a regular file with a record.
-    pub(crate) fn read(path: &Path) -> Option<Self> {
+    pub fn read(path: &Path) -> Option<Self> {
         Self::read_from(open(path, libc::O_NOFOLLOW)?)
     }
 
@@ -111,7 +116,7 @@ impl NodeRecord {
     }
 
     /// The last self-fence at the record's place: its own daemon's, or else an earlier one.
-    pub(crate) fn into_last_fence(self) -> Option<Self> {
+    pub fn into_last_fence(self) -> Option<Self> {
         if self.why.is_some() { Some(self) } else { self.previous.map(|previous| *previous) }
     }
 
@@ -128,14 +133,14 @@ fn open(path: &Path, flags: i32) -> Option<File> {
 }
 
 /// The record's name in `dir` for a mount point. It is the FNV-1a hash, which is stable across releases.
-pub(crate) fn path_for(dir: &Path, place: &Path) -> PathBuf {
+pub fn path_for(dir: &Path, place: &Path) -> PathBuf {
     let step = |hash: u64, byte: &u8| (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3);
     let hash = place.as_os_str().as_bytes().iter().fold(0xcbf2_9ce4_8422_2325, step);
     dir.join(format!("{hash:016x}.{EXTENSION}"))
 }
 
 /// The record's name beside a control socket.
-pub(crate) fn path_beside(socket: &Path) -> PathBuf {
+pub fn path_beside(socket: &Path) -> PathBuf {
     let mut name = socket.as_os_str().to_owned();
     name.push(".mounts");
     name.into()

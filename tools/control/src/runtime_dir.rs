@@ -42,7 +42,7 @@ fn runtime_dirs_for(variable: impl Fn(&str) -> Option<OsString>) -> Vec<PathBuf>
 }
 
 /// The directory for this user's files that must survive a reboot. `UO2CB_STATE_DIR` overrides it.
-pub(crate) fn state_dir() -> PathBuf {
+pub fn state_dir() -> PathBuf {
     let named = |name| env::var_os(name).map(PathBuf::from).filter(|dir| dir.is_absolute());
     if let Some(dir) = named("UO2CB_STATE_DIR") {
         return dir;
@@ -72,7 +72,7 @@ pub fn sockets() -> Vec<PathBuf> {
 }
 
 /// The control sockets that are named after the process `pid`, in its runtime directories and in the caller's.
-pub(crate) fn sockets_of(pid: u32) -> Vec<PathBuf> {
+pub fn sockets_of(pid: u32) -> Vec<PathBuf> {
     let environment = fs::read(format!("/proc/{pid}/environ")).unwrap_or_default();
     let variable = |name: &str| {
         let mut entries = environment.split(|byte| *byte == 0);

@@ -5,6 +5,7 @@ use std::time::Instant;
 
 use uo2cb_shadow_socket::is_shadow_device;
 use uo2cb_sys::escape::{escape_path, quote_path};
+use uo2cb_sys::hang_detection::{parallel_map, run_with_timeout};
 use uo2cb_sys::mountinfo::Device;
 
 use super::client::{Failure, REPLY_TIMEOUT};
@@ -12,8 +13,9 @@ use super::discovery::{Found, running};
 use super::gone_node::{describe_end_at, describe_latest_end, fence_at};
 use super::lab_discovery::{lab_command, running_labs};
 use super::leftover_mounts::UnreachableTrees;
+use super::mounted_tree::MountedTree;
+use super::path_handle::canonical;
 use super::runtime_dir::{LAB, runtime_dirs, sockets_in};
-use crate::mountpoint::{MountedTree, canonical, parallel_map, run_with_timeout};
 
 fn stale_mount_error(path: &Path) -> Failure {
     let quoted = quote_path(path);

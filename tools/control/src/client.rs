@@ -124,7 +124,7 @@ impl fmt::Debug for Failure {
 }
 
 /// Whether a process is stopped by a signal or a debugger.
-pub(crate) fn is_stopped(pid: u32) -> bool {
+pub fn is_stopped(pid: u32) -> bool {
     state_and_parent(format!("/proc/{pid}")).is_some_and(|(state, _)| matches!(state, 'T' | 't'))
 }
 

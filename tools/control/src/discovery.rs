@@ -3,16 +3,15 @@
 
 use std::path::{Path, PathBuf};
 
-use uo2cb_protocol::Status;
+use uo2cb_protocol::{About, Status};
 use uo2cb_sys::escape::escape_path;
+use uo2cb_sys::hang_detection::parallel_map;
 use uo2cb_sys::mountinfo::{Device, Mounts};
 
 use super::client::Client;
-use super::node_info;
 use super::node_record::NodeRecord;
 use super::runtime_dir::sockets;
 use super::runtime_files::remove_stale_socket;
-use crate::mountpoint::parallel_map;
 
 /// A running node that was found through its control socket.
 #[derive(Debug)]
@@ -36,7 +35,7 @@ impl Found {
             // Use a separate connection, so that a late reply is not mistaken for the reply to a later
             // request.
             let reply = Client::connect(&socket).ok()?.node_info().ok()?;
-            Some(node_info::mounts_from_reply(&reply, client.pid()))
+            Some(mounts_from_reply(&reply, client.pid()))
         };
         let trees = client.record().map(NodeRecord::trees).or_else(query_mounts);
         Some(Self { trees, socket, client })
@@ -98,6 +97,23 @@ pub fn states() -> Vec<Status> {
     parallel_map(running(), |found| found.client().state().ok()).into_iter().flatten().collect()
 }
 
-pub(crate) fn serving_pid(device: Device) -> Option<u32> {
+/// The PID of the node that serves the tree with this device number.
+pub fn serving_pid(device: Device) -> Option<u32> {
     running().iter().find(|found| found.serves(device)).and_then(Found::pid)
+}
+
+/// The mount point and device number of each tree in `reply`, for a node that has no record.
+fn mounts_from_reply(reply: &About, pid: Option<u32>) -> Vec<(PathBuf, Device)> {
+    let node_mounts = pid.and_then(|pid| Mounts::of_process(pid).ok());
+    let mounts = node_mounts.or_else(|| Mounts::read().ok()).unwrap_or_default();
+    let ours: Vec<_> = mounts.iter().filter(|mount| mount.ours).collect();
+    let tree = |device: &String| {
+        let device: Device = device.parse().ok()?;
+        // If several mounts are stacked on one path, the last mountinfo line is the topmost.
+        ours.iter()
+            .rev()
+            .find(|mount| mount.device == device)
+            .map(|mount| (mount.point.clone(), mount.device))
+    };
+    reply.devices.values().filter_map(tree).collect()
 }

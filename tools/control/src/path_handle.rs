@@ -16,12 +16,11 @@ use rustix::fs::{
 use rustix::io::Errno;
 use uo2cb_fast_clock::unix_now;
 use uo2cb_fusefs::resolve::{Met, Names, Walker, follow};
+use uo2cb_sys::escape::{escape_path, strip_errno};
 use uo2cb_sys::hang_detection::try_run_with_timeout;
 use uo2cb_sys::mountinfo::{Id, Mounts};
 use uo2cb_sys::procfs::fd_path;
 use uo2cb_sys::statx::open;
-
-use crate::error::Error;
 
 /// The time limit for resolving a path, because a file system on the path may hang.
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -29,6 +28,38 @@ const RESOLVE_TIMEOUT: Duration = Duration::from_secs(5);
 const RECENT_CHANGE_AGE: Duration = Duration::from_secs(3);
 /// How long a recently changed symlink must stay unchanged before it is trusted.
 pub const SETTLED: Duration = Duration::from_millis(100);
+
+/// Why a path cannot be resolved to a mount point.
+#[derive(Debug, thiserror::Error)]
+#[allow(missing_docs, reason = "the messages describe the variants")]
+pub enum PathError {
+    #[error("{}: no such directory", escape_path(.0))]
+    NoMountPoint(PathBuf),
+    #[error("{}: not a directory", escape_path(.0))]
+    NotADirectory(PathBuf),
+    #[error("{}: {}", escape_path(.0), strip_errno(.1))]
+    MountPoint(PathBuf, io::Error),
+    #[error("{}: a file system in this path is not responding; stop its server or unmount it", escape_path(.0))]
+    UnresponsivePath(PathBuf),
+    #[error(
+        "{}: the symbolic link {} belongs to uid {}, who could change it at any time; specify its target \
+         directory instead",
+        escape_path(.0),
+        escape_path(.1),
+        .2
+    )]
+    ForeignSymlink(PathBuf, PathBuf, u32),
+    #[error("{}: the mount point was replaced during the mount; nothing was mounted", escape_path(.0))]
+    Replaced(PathBuf),
+    #[error("{}", strip_errno(.0))]
+    System(io::Error),
+}
+
+/// The absolute path with all symlinks resolved. Works even on a stale mount, or on a mount whose daemon does
+/// not respond.
+pub fn canonical(dir: &Path) -> Result<PathBuf, PathError> {
+    Ok(PathHandle::open(dir, Follow::All)?.path)
+}
 
 /// A symlink that was followed during path resolution.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -82,16 +113,20 @@ impl LinkWatcher {
 /// An open handle to the directory, or other file, that a path resolves to.
 #[derive(Debug)]
 pub struct PathHandle {
-    pub(crate) fd: OwnedFd,
+    /// An `O_PATH` descriptor.
+    pub fd: OwnedFd,
     /// The absolute path with all symlinks resolved.
-    pub(crate) path: PathBuf,
-    pub(crate) id: Id,
+    pub path: PathBuf,
+    /// The ID of the mount that contains the file.
+    pub id: Id,
     links: Vec<Link>,
     watcher: LinkWatcher,
 }
 
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Follow {
+/// How far to follow a path.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Follow {
+    /// To its end.
     All,
     /// Stop as soon as the path enters a uo2cb tree, because the tree's daemon may be unresponsive. As an
     /// exception, continue if the rest of the path could lead out of the tree again.
@@ -101,21 +136,21 @@ pub(crate) enum Follow {
 impl PathHandle {
     /// Opens the file that `path` resolves to. Fails on a symlink owned by another user, who could redirect
     /// it at any time.
-    pub(crate) fn open(path: &Path, follow: Follow) -> Result<Self, Error> {
+    pub fn open(path: &Path, follow: Follow) -> Result<Self, PathError> {
         let owned_path = path.to_owned();
         let found = try_run_with_timeout(RESOLVE_TIMEOUT, move || walk(&owned_path, follow));
-        found.map_err(Error::System)?.ok_or_else(|| Error::UnresponsivePath(path.to_owned()))?
+        found.map_err(PathError::System)?.ok_or_else(|| PathError::UnresponsivePath(path.to_owned()))?
     }
 
     /// Whether `later` was reached through the same symlinks as `self`, and those symlinks have not changed
     /// since `self` was opened.
-    pub(crate) fn same_links(&self, later: &Self) -> bool {
+    pub fn same_links(&self, later: &Self) -> bool {
         self.links == later.links && !self.watcher.changed()
     }
 
     /// Whether the symlinks in the path have stayed unchanged since this handle was opened. A symlink with a
     /// recent ctime may be about to change again. If there is one, this call first sleeps for [`SETTLED`].
-    pub(crate) fn links_are_stable(&self) -> bool {
+    pub fn links_are_stable(&self) -> bool {
         let now = unix_now(None);
         let is_recent = |link: &Link| {
             let changed = u64::try_from(link.ctime.0).map_or(Duration::ZERO, Duration::from_secs);
@@ -134,7 +169,7 @@ impl PathHandle {
     }
 
     /// Whether `self` and `other` are the same directory, seen through the same mount.
-    pub(crate) fn same(&self, other: &Self) -> bool {
+    pub fn same(&self, other: &Self) -> bool {
         let inode =
             |handle: &Self| cached_statx(&handle.fd).map(|found| (device_number(&found), found.stx_ino)).ok();
         self.id == other.id && inode(self) == inode(other)
@@ -150,22 +185,23 @@ fn device_number(found: &Statx) -> (u32, u32) {
     (found.stx_dev_major, found.stx_dev_minor)
 }
 
-pub(super) fn mount_point_error(path: &Path, error: io::Error) -> Error {
+/// Classifies an error of a call on `path`.
+pub fn mount_point_error(path: &Path, error: io::Error) -> PathError {
     match error.kind() {
-        io::ErrorKind::NotFound => Error::NoMountPoint(path.to_owned()),
-        io::ErrorKind::NotADirectory => Error::NotADirectory(path.to_owned()),
+        io::ErrorKind::NotFound => PathError::NoMountPoint(path.to_owned()),
+        io::ErrorKind::NotADirectory => PathError::NotADirectory(path.to_owned()),
         // A relative path fails with ENOTCONN if the current directory is inside a stale mount. Unmounting
         // that mount does not help.
         io::ErrorKind::NotConnected => {
             let message = "the path is inside the mount of a daemon that has exited; \
                         change directory, for example with `cd $PWD`";
-            Error::MountPoint(path.to_owned(), io::Error::new(error.kind(), message))
+            PathError::MountPoint(path.to_owned(), io::Error::new(error.kind(), message))
         }
-        _ => Error::MountPoint(path.to_owned(), error),
+        _ => PathError::MountPoint(path.to_owned(), error),
     }
 }
 
-fn walk(path: &Path, how: Follow) -> Result<PathHandle, Error> {
+fn walk(path: &Path, how: Follow) -> Result<PathHandle, PathError> {
     let failed = |errno: Errno| mount_point_error(path, errno.into());
     let start = if path.is_absolute() { "/" } else { "." };
     let start = open(CWD, start, OFlags::NOFOLLOW).map_err(failed)?;
@@ -188,7 +224,7 @@ fn walk(path: &Path, how: Follow) -> Result<PathHandle, Error> {
         fd = topmost(fd);
     }
 
-    let id = Id::of(&fd).map_err(|error| Error::MountPoint(path.to_owned(), error))?;
+    let id = Id::of(&fd).map_err(|error| PathError::MountPoint(path.to_owned(), error))?;
     let resolved = path_of(&fd).map_err(failed)?;
     if resolved.as_os_str().as_bytes().ends_with(b" (deleted)")
         && cached_statx(&fd).is_ok_and(|found| found.stx_nlink == 0)
@@ -225,18 +261,18 @@ struct Resolver<'a> {
 
 impl Walker for Resolver<'_> {
     type Place = OwnedFd;
-    type Stop = Error;
+    type Stop = PathError;
 
-    fn root(&mut self) -> Result<OwnedFd, Error> {
+    fn root(&mut self) -> Result<OwnedFd, PathError> {
         self.bypassed_mounts = false;
         open(CWD, "/", OFlags::NOFOLLOW).map_err(|errno| self.fail(b"/", errno))
     }
 
-    fn fail(&mut self, _: &[u8], errno: Errno) -> Error {
+    fn fail(&mut self, _: &[u8], errno: Errno) -> PathError {
         mount_point_error(self.path, errno.into())
     }
 
-    fn step(&mut self, fd: OwnedFd, name: &[u8], rest: &Names<'_>) -> Result<Met<OwnedFd>, Error> {
+    fn step(&mut self, fd: OwnedFd, name: &[u8], rest: &Names<'_>) -> Result<Met<OwnedFd>, PathError> {
         let leaves = || name == b".." || rest.clone().any(|name| *name == *b"..");
         if self.how == Follow::IntoTree && !leaves() && in_tree(&fd, &mut self.mounts) {
             return Ok(Met::End(fd));
@@ -256,7 +292,7 @@ impl Walker for Resolver<'_> {
 
         let named = OsStr::from_bytes(name);
         if is_other_user(found.stx_uid) {
-            return Err(Error::ForeignSymlink(self.path.to_owned(), named.into(), found.stx_uid));
+            return Err(PathError::ForeignSymlink(self.path.to_owned(), named.into(), found.stx_uid));
         }
 
         self.watcher.add(&fd, named);
@@ -264,7 +300,7 @@ impl Walker for Resolver<'_> {
         let next = open(&fd, name, OFlags::NOFOLLOW).map_err(failed)?;
         let again = cached_statx(&next).map_err(failed)?;
         if (device_number(&again), again.stx_ino) != (device_number(&found), found.stx_ino) {
-            return Err(Error::Replaced(self.path.to_owned()));
+            return Err(PathError::Replaced(self.path.to_owned()));
         }
 
         let ctime = (found.stx_ctime.tv_sec, found.stx_ctime.tv_nsec);

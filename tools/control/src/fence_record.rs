@@ -24,7 +24,8 @@ pub struct FenceRecord {
 
 impl FenceRecord {
     /// Returns `None` unless the record's own daemon has self-fenced.
-    pub(crate) fn of(record: NodeRecord) -> Option<Self> {
+    #[doc(hidden)]
+    pub fn of(record: NodeRecord) -> Option<Self> {
         Some(Self { mount_point: record.place, time: record.time, pid: record.pid, why: record.why? })
     }
 
@@ -50,6 +51,7 @@ impl FenceRecord {
     }
 }
 
-pub(crate) fn reason(why: &str) -> &str {
+/// Removes the prefix `fenced:` from the last line of a log.
+pub fn reason(why: &str) -> &str {
     why.strip_prefix("fenced: ").unwrap_or(why)
 }

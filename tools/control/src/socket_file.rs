@@ -121,7 +121,7 @@ impl StaleSocket {
 }
 
 /// Removes the name that a node's record has beside its socket.
-pub(crate) fn remove_record(socket: &Path) {
+pub fn remove_record(socket: &Path) {
     let record = path_beside(socket);
     let euid = rustix::process::geteuid().as_raw();
     if fs::symlink_metadata(&record).is_ok_and(|found| found.is_file() && found.uid() == euid) {

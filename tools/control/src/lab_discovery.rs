@@ -7,11 +7,12 @@ use std::time::Duration;
 use std::{env, fs, io};
 
 use uo2cb_sys::escape::quote_path;
+use uo2cb_sys::hang_detection::run_with_timeout;
 
 use super::client::Client;
 use super::node_record::EXTENSION;
+use super::path_handle::canonical;
 use super::runtime_dir::{LAB, files_with_extension, is_private_dir, sockets_in};
-use crate::mountpoint::{canonical, run_with_timeout};
 
 /// How long to wait for a lab's directory, which may be on a file system that hangs.
 const DIR_TIMEOUT: Duration = Duration::from_secs(3);
