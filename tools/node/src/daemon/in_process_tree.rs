@@ -86,7 +86,7 @@ impl<'a> Tree<'a> {
     pub(super) fn begin_unlink(&self, path: impl AsRef<Path>, pid: u32) -> Result<(), Refusal> {
         let (dir, name) = self.entry(path.as_ref())?;
         let caller = Caller { pid, ..caller() };
-        self.monitor.request(None, self.view, caller, Op::Unlink { dir, name }, Box::new(drop));
+        self.monitor.request(self.view, caller, Op::Unlink { dir, name }, Box::new(drop));
         Ok(())
     }
 
@@ -197,7 +197,7 @@ impl<'a> Tree<'a> {
             done();
             let _ = respond.send(result);
         });
-        self.monitor.request(None, self.view, caller, op, respond);
+        self.monitor.request(self.view, caller, op, respond);
         answer
     }
 

@@ -15,6 +15,9 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use rustix::rand::{GetRandomFlags, getrandom};
 use serde_json::json;
+use uo2cb_control::node_record::{LOCK_BYTE, NodeRecord, TreeRecord, path_beside, path_for};
+use uo2cb_control::socket_file::remove_record;
+use uo2cb_control::{FenceRecord, state_dir};
 use uo2cb_fast_clock::{FastClock, unix_now};
 use uo2cb_protocol::utc;
 use uo2cb_sys::escape::escape_path;
@@ -25,9 +28,6 @@ use super::fence::exit::{FenceHook, register};
 use super::log::Log;
 use super::node_info::ServedTree;
 use super::threads;
-use uo2cb_control::node_record::{LOCK_BYTE, NodeRecord, TreeRecord, path_beside, path_for};
-use uo2cb_control::socket_file::remove_record;
-use uo2cb_control::{FenceRecord, state_dir};
 
 /// How long a fence waits for the writer thread. The fence deadline may cut this wait short.
 const WRITE_TIMEOUT: Duration = Duration::from_millis(300);

@@ -105,23 +105,18 @@ impl ShutdownHandle {
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeMap;
     use std::thread;
 
     use uo2cb_test_support::poll::until;
 
     use super::*;
     use crate::Node;
-    use crate::daemon::monitor::{Creator, KernelState, MirrorHandle};
+    use crate::mirror::MirrorHandle;
 
     /// A fake kernel mirror with one volume. The flag is true while that volume is mounted.
     struct Volume(AtomicBool);
 
     impl MirrorHandle for Volume {
-        fn warnings(&self) -> Vec<String> {
-            Vec::new()
-        }
-
         fn stop_blocker(&self) -> Option<String> {
             self.0.load(Ordering::SeqCst).then(|| "a volume is mounted".into())
         }
@@ -137,34 +132,7 @@ mod tests {
             Ok(())
         }
 
-        fn after_unlink(
-            &self,
-            _: uo2cb_core::ItemId,
-            _: uo2cb_core::Caller,
-            reply: Box<dyn FnOnce() + Send>,
-        ) {
-            reply();
-        }
-
-        fn forbids_rmdir(&self, _: &str, _: uo2cb_core::Caller) -> bool {
-            false
-        }
-
-        fn closed_volumes(&self) -> Vec<(String, String)> {
-            Vec::new()
-        }
-
-        fn creator(&self, _: &str, _: uo2cb_core::Caller) -> Creator {
-            Creator::Stack
-        }
-
-        fn after_mkdir(&self, _: String, _: Creator, reply: Box<dyn FnOnce() + Send>) {
-            reply();
-        }
-
-        fn regions(&self) -> BTreeMap<String, KernelState> {
-            BTreeMap::new()
-        }
+        fn describe(&self, _: &mut uo2cb_protocol::Status) {}
     }
 
     #[test]

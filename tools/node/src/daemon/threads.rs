@@ -30,7 +30,7 @@ const CALLBACK_STACK_BYTES: usize = 2 * 1024 * 1024;
 
 /// The role of a thread, which determines its priority, stack size and panic handling.
 #[derive(Debug)]
-pub(crate) enum ThreadKind {
+pub enum ThreadKind {
     /// A thread that never takes the monitor's lock.
     Ordinary,
     /// A thread that takes the monitor's lock. It gets real-time priority once the first disk is opened.
@@ -58,7 +58,8 @@ thread_local! {
 
 type Job = Box<dyn FnOnce()>;
 
-pub(crate) fn spawn<T: Send + 'static>(
+/// Starts a thread of the node.
+pub fn spawn<T: Send + 'static>(
     name: &str,
     kind: ThreadKind,
     body: impl FnOnce() -> T + Send + 'static,

@@ -8,10 +8,10 @@ use std::str::FromStr;
 use serde::de::{DeserializeOwned, Error};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use uo2cb_blockio::Script;
+use uo2cb_control::CallFault;
 use uo2cb_core::Release;
 
 use crate::daemon::fence_action::FenceAction;
-use uo2cb_control::CallFault;
 
 pub(super) fn serialize<T: Encode, S: Serializer>(value: &T, serializer: S) -> Result<S::Ok, S::Error> {
     value.encode().serialize(serializer)

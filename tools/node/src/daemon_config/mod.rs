@@ -9,13 +9,13 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use uo2cb_blockio::Script;
+use uo2cb_control::CallFault;
 use uo2cb_core::Release;
 
 use crate::daemon::fence_action::FenceAction;
 use crate::error::Error;
 use crate::mountpoint;
 use crate::setup::Cluster;
-use uo2cb_control::CallFault;
 
 /// The configuration of a daemon. A field that has the name of an option of `uo2cb mount` has that option's meaning.
 #[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]

@@ -14,19 +14,19 @@ use std::time::Duration;
 
 use rustix::fs::{AtFlags, CWD, FileType, StatxFlags, makedev, statx};
 use uo2cb_blockio::DirectFile;
+use uo2cb_control::{Client, Failure, is_stopped, open_clock, sockets_of};
 use uo2cb_core::heartbeat::disk::DecodedBlock;
 use uo2cb_core::{escape_bytes, unescape_bytes};
 use uo2cb_fast_clock::{FastClock, Waiter};
 use uo2cb_protocol::{Disk, Node, Status, utc};
 use uo2cb_sys::error::{CommandError, warn};
 use uo2cb_sys::escape::escape_path;
+use uo2cb_sys::hang_detection::parallel_map;
 use uo2cb_sys::{file_disk, procfs, range_lock};
 
 use super::clock_claim::{self, LIVENESS_WINDOW};
 use super::generation_lock;
 use super::slot_layout::SlotArea;
-use uo2cb_control::{Client, Failure, is_stopped, open_clock, sockets_of};
-use uo2cb_sys::hang_detection::parallel_map;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use rustix::process::{Pid, Signal};
 use serde_json::{Value, json};
+use uo2cb_control::peer_pid;
 use uo2cb_core::heartbeat::REGION_NAME_MAX;
 use uo2cb_core::nodeman::NODE_NAME_MAX;
 use uo2cb_core::tree::Object;
@@ -16,7 +17,6 @@ use uo2cb_sys::process_handle::ProcessHandle;
 use super::protocol_conversion;
 use crate::daemon::in_process_tree::Tree;
 use crate::daemon::monitor::Monitor;
-use uo2cb_control::peer_pid;
 
 /// The limit per client. A cluster stack needs one link for each region.
 const MAX_LINKS: usize = 1024;

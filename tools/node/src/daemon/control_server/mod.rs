@@ -24,6 +24,7 @@ use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::io::Errno;
 use rustix::net::{Shutdown, shutdown};
 use uo2cb_blockio::Waker;
+use uo2cb_control::socket_file::{listen, remove_record};
 
 use self::limits::Sessions;
 use self::session::{Backend, Session};
@@ -34,7 +35,6 @@ use super::reset_request::ResetPolicy;
 use super::shutdown_handle::ShutdownHandle;
 use super::threads::{self, ThreadKind};
 use crate::daemon::node_info::NodeInfo;
-use uo2cb_control::socket_file::{listen, remove_record};
 
 /// How long shutdown waits for clients to read their remaining lines.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);

@@ -11,6 +11,8 @@ use rustix::event::PollFlags;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use uo2cb_blockio::{Script, Waker};
+use uo2cb_control::CallFault;
+use uo2cb_control::MAX_LINE_BYTES;
 use uo2cb_core::{ConsumerId, Engine, escape_bytes, unescape_bytes};
 use uo2cb_protocol as protocol;
 use uo2cb_protocol::{Line, Request, make};
@@ -24,8 +26,6 @@ use crate::daemon::node_info::NodeInfo;
 use crate::daemon::reset_request::{ResetPolicy, ResetReply};
 use crate::daemon::shutdown_handle::ShutdownHandle;
 use crate::daemon::{failpoint, status};
-use uo2cb_control::CallFault;
-use uo2cb_control::MAX_LINE_BYTES;
 
 #[derive(Debug)]
 pub(super) struct Backend {
@@ -445,12 +445,13 @@ fn change_call_faults(add: &[String], clear: bool, node: &Backend) -> Value {
         Err(error) => return protocol_conversion::error(&error.to_string()),
     };
 
-    let rules = &node.monitor.call_faults;
-    let removed = if clear { Some(rules.clear()) } else { None };
-    if let Err(why) = rules.add(faults) {
+    let removed = if clear { Some(node.monitor.clear_call_faults()) } else { None };
+    if let Err(why) = node.monitor.add_call_faults(faults) {
         return protocol_conversion::error(&why);
     }
-    json!(make!(protocol::CallFaults { call_faults: removed.unwrap_or_else(|| rules.states()) }))
+    json!(make!(protocol::CallFaults {
+        call_faults: removed.unwrap_or_else(|| node.monitor.call_faults.states())
+    }))
 }
 
 #[cfg(test)]

@@ -7,10 +7,9 @@ pub(super) mod exit;
 pub(super) mod identity;
 mod unmount_hook;
 
-pub use exit::STATUS;
 pub(crate) use exit::{
     FenceHook, arm_exit_deadline, block_if_fencing, fatal_signals, prepare, register, self_fence,
-    self_fence_with_volume_in_use,
 };
+pub use exit::{STATUS, self_fence_with_volume_in_use};
 pub(crate) use identity::{IdentityUpdater, Names, NodeIdentity};
 pub(crate) use unmount_hook::MountGuard;

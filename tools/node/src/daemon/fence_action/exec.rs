@@ -21,6 +21,7 @@ use std::{env, io, ptr};
 
 use rustix::fs::{Access, CWD, FileType, Mode, OFlags, access, fstat, openat, stat};
 use rustix::process::{Pid, WaitOptions, waitpid};
+use uo2cb_control::fence_record::reason;
 use uo2cb_sys::escape::strip_errno;
 use uo2cb_sys::exec_error::check_interpreter;
 use uo2cb_sys::hang_detection::try_run_with_timeout;
@@ -33,7 +34,6 @@ use crate::daemon::fence::identity::NodeIdentity;
 use crate::daemon::log::Log;
 use crate::daemon::threads;
 use crate::error::Error;
-use uo2cb_control::fence_record::reason;
 
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
 /// A fence stops waiting for the program's start this long before its deadline, so that the log can still be written.

@@ -21,8 +21,8 @@ use super::private_disk::{self, SLOT_BYTES, SLOT_COUNT, START_BLOCK};
 use super::region_guard::{IfUsed, Ownership, RegionGuard};
 use super::state::Probe;
 use super::synthetic_heartbeat::DEAD_THRESHOLD;
-use crate::daemon::log::Log;
-use crate::error::KERNEL_CLUSTER_DIR;
+use crate::mirror::KERNEL_CLUSTER_DIR;
+use crate::mirror::Log;
 use crate::setup::{Cluster, Member, Settings};
 
 const O2HB_DEBUG_DIR: &str = "/sys/kernel/debug/o2hb";

@@ -12,7 +12,7 @@ use super::region_name::RegionName;
 use super::state::Contents;
 use super::synthetic_heartbeat::STEP;
 use super::{Shared, State, block_devices, uptime};
-use crate::daemon::threads::{self, ThreadKind};
+use crate::mirror::{ThreadKind, spawn};
 
 /// A mkdir(2) that has created a region, but has not returned yet.
 pub(super) struct NewRegion {
@@ -105,7 +105,7 @@ impl Shared {
             let shared = Arc::clone(self);
             let name = device.clone();
             let examine = move || shared.report_contents(&name, block_devices::examine(&name));
-            if threads::spawn("examine", ThreadKind::Ordinary, examine).is_err() {
+            if spawn("examine", ThreadKind::Ordinary, examine).is_err() {
                 self.report_contents(&device, Contents::Unknown);
             }
         }

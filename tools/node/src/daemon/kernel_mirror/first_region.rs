@@ -10,8 +10,9 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use uo2cb_blockio::{Device, read_any};
+use uo2cb_control::state_dir;
 use uo2cb_core::heartbeat::disk::{Block, Extent};
-use uo2cb_core::{ItemId, NodeNum, Refusal, View};
+use uo2cb_core::{ItemId, NodeNum, Refusal};
 use uo2cb_sys::error::with_context;
 use uo2cb_sys::escape::escape_path;
 
@@ -19,11 +20,9 @@ use super::region_name::RegionName;
 use super::state::{Contents, CrashWait};
 use super::synthetic_heartbeat::STEP;
 use super::{Shared, block_devices, boot_id, uptime};
-use crate::daemon::in_process_tree::Tree;
-use crate::daemon::threads::{self, ThreadKind};
 use crate::device::ocfs2::{AreaError, heartbeat_area};
-use crate::error::errno;
-use uo2cb_control::state_dir;
+use crate::mirror::errno;
+use crate::mirror::{ThreadKind, spawn};
 
 /// A file in the state directory. It has the boot ID for as long as the kernel has regions with the disk heartbeat.
 const RECORD_FILE: &str = "disk-heartbeat";
@@ -75,7 +74,7 @@ impl FirstRegion {
                 let slots = read_volume_slots(&device);
                 wait.lock().slots_read(uptime(), &disk, local, slots.as_deref());
             };
-            if threads::spawn("examine", ThreadKind::Ordinary, read).is_err() {
+            if spawn("examine", ThreadKind::Ordinary, read).is_err() {
                 self.wait.lock().slots_read(uptime(), &name, local, None);
             }
         }
@@ -117,7 +116,7 @@ impl Shared {
 
         let cluster = self.cluster().ok_or(Refusal::Gone)?;
         let path = format!("cluster/{}/heartbeat/dead_threshold", cluster.name);
-        let threshold = Tree::new(&self.monitor, View::Config).read(path).ok();
+        let threshold = self.node.config().read(path).ok();
         let threshold = threshold.and_then(|text| text.trim().parse().ok()).ok_or(Refusal::Gone)?;
         first.threshold.store(threshold, Ordering::Relaxed);
 
@@ -155,7 +154,7 @@ impl Shared {
             return Err(Refusal::Gone);
         }
 
-        let local = self.monitor.read(|engine| engine.local_node().num).ok_or(Refusal::NoLocalNode)?;
+        let local = self.node.read(|engine| engine.local_node().num).ok_or(Refusal::NoLocalNode)?;
         self.first_region.read_region(local, device, extent);
         self.first_region.read_volumes(local).map_err(|error| Refusal::System(errno(&error)))
     }

@@ -9,7 +9,7 @@ use uo2cb_sys::escape::strip_errno;
 use super::ocfs2_tools_refcount::{self, Share};
 use super::state::Gate;
 use super::{Shared, State};
-use crate::daemon::threads::{self, ThreadKind};
+use crate::mirror::{ThreadKind, spawn};
 
 /// How often the thread of a closed gate asks whether to open it.
 const GATE_POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -33,8 +33,7 @@ impl Shared {
         for (name, _) in closures {
             let shared = Arc::clone(self);
             let region = name.clone();
-            if let Err(error) = threads::spawn("gate", ThreadKind::Ordinary, move || shared.run_gate(&region))
-            {
+            if let Err(error) = spawn("gate", ThreadKind::Ordinary, move || shared.run_gate(&region)) {
                 // The next call tries again.
                 let mut state = self.state.lock();
                 state.gate_threads.remove(&name);

@@ -4,7 +4,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use uo2cb_core::{NodeNum, NodeSet, View, nodeman};
+use uo2cb_core::{NodeNum, NodeSet, nodeman};
 use uo2cb_sys::escape::strip_errno;
 
 use super::private_disk::Disk;
@@ -13,8 +13,7 @@ use super::region_guard::IfUsed;
 use super::state::KernelTask;
 use super::synthetic_heartbeat::{Kernel, STEP, SyntheticHeartbeat};
 use super::{Region, Shared, configfs, fence_for, first_region};
-use crate::daemon::in_process_tree::Tree;
-use crate::error::KERNEL_CLUSTER_DIR;
+use crate::mirror::KERNEL_CLUSTER_DIR;
 
 /// How long a stopping daemon waits for its final markers. A write never returns if the disk hangs.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -25,8 +24,7 @@ impl Shared {
         let mut nodes_in_kernel = None;
         let mut last_live = NodeSet::EMPTY;
         while self.sleep(&mut seen, STEP) {
-            let (cluster, live) =
-                self.monitor.read(|engine| (engine.cluster().cloned(), engine.live_nodes()));
+            let (cluster, live) = self.node.read(|engine| (engine.cluster().cloned(), engine.live_nodes()));
             if cluster != nodes_in_kernel || live != last_live || !self.state.lock().node_errors.is_empty() {
                 if let Some(cluster) = &cluster {
                     self.update_nodes(cluster);
@@ -92,8 +90,7 @@ impl Shared {
         // Copy the heartbeat mode (`local` or `global`) to the kernel. The kernel's mode must match the mode
         // that the volume was formatted for. It has no effect on which nodes the kernel considers alive. The
         // read fails with the user heartbeat, which has no `mode` attribute.
-        let mode =
-            Tree::new(&self.monitor, View::Config).read(format!("cluster/{}/heartbeat/mode", cluster.name));
+        let mode = self.node.config().read(format!("cluster/{}/heartbeat/mode", cluster.name));
         self.stack.set_up(&cluster, mode.ok().as_deref())?;
 
         // The kernel would replay the journal of a member that it does not know.

@@ -19,11 +19,10 @@ use std::time::{Duration, Instant};
 
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use uo2cb_core::{NodeNum, NodeSet, Now, nodeman};
-use uo2cb_protocol::{LogFields, Note, make};
+use uo2cb_protocol::{self as protocol, LogFields, Note, make};
 
 use super::Shared;
 use super::synthetic_heartbeat::STEP;
-use crate::daemon::monitor::{KernelState, Recovery};
 
 const KMSG_PATH: &str = "/dev/kmsg";
 const MAX_RECORD_BYTES: usize = 8192;
@@ -132,7 +131,61 @@ fn comm_matches(comm: &str, name: &str) -> bool {
     comm.len() >= MAX_COMM_LEN && name.starts_with(comm)
 }
 
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub(super) struct KernelState {
+    pub(super) is_mountable: bool,
+    /// When the volume was mounted, as Unix time.
+    pub(super) mounted: Option<Duration>,
+    /// The nodes that the kernel considers alive, each with the Unix time since which it has been alive.
+    pub(super) live: BTreeMap<NodeNum, Duration>,
+    /// The last recovery of each node.
+    pub(super) recoveries: BTreeMap<NodeNum, Recovery>,
+}
+
+/// The kernel's recovery of a dead node. Most I/O on the volume blocks until it has finished.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) struct Recovery {
+    pub(super) began: Now,
+    /// The duration, or `None` while the recovery is in progress.
+    pub(super) took: Option<Duration>,
+    /// The time since which the kernel's recovery thread has been absent.
+    pub(super) thread_absent_since: Option<Now>,
+}
+
 impl KernelState {
+    pub(super) fn to_protocol(
+        &self,
+        region: String,
+        cluster: Option<&protocol::Cluster>,
+    ) -> protocol::MirroredRegion {
+        let name = |num: &NodeNum| {
+            Some(cluster?.nodes.iter().find(|node| node.num == Some(num.get()))?.name.clone())
+        };
+        let live = |(node, since): (&NodeNum, &Duration)| {
+            make!(protocol::Member {
+                name: name(node).unwrap_or_default(),
+                num: node.get(),
+                since: (*since).into()
+            })
+        };
+        let recovery = |(node, recovery): (&NodeNum, &Recovery)| {
+            make!(protocol::Recovery {
+                name: name(node),
+                num: node.get(),
+                time: recovery.began.unix.into(),
+                took_ms: recovery.took.map(|took| took.as_millis().try_into().unwrap_or(u64::MAX)),
+            })
+        };
+
+        make!(protocol::MirroredRegion {
+            live: self.live.iter().map(live).collect(),
+            mountable: self.is_mountable,
+            mounted: self.mounted.map(protocol::Time::from),
+            recoveries: self.recoveries.iter().map(recovery).collect(),
+            region,
+        })
+    }
+
     /// Updates the state from the kernel's current values, and returns each change with its Unix time.
     ///
     /// - `live` holds the nodes that the kernel considers alive.
@@ -227,13 +280,13 @@ impl Shared {
         regions.retain(|name, state| {
             let stays = names.contains(name);
             if !stays && state.mounted.is_some() {
-                unreported.push((self.monitor.timestamp().unix, name.clone(), Change::Unmounted));
+                unreported.push((self.node.now().unix, name.clone(), Change::Unmounted));
             }
             stays
         });
 
         for name in names {
-            let now = self.monitor.timestamp();
+            let now = self.node.now();
             let Ok(live) = self.stack.live(&name) else { continue };
             let used = self.stack.has_lock_domain(&name);
             let applies = |dead: &&RecoveryNotice| dead.region.as_ref().is_none_or(|region| *region == name);
@@ -260,7 +313,7 @@ impl Shared {
         }
         let cluster = self.cluster();
         for (at, region, change) in unreported {
-            self.monitor.publish(&log_record(at, region, change, cluster.as_ref()));
+            self.node.publish(&log_record(at, region, change, cluster.as_ref()));
         }
     }
 }

@@ -16,8 +16,8 @@ use super::state::{Contents, DeviceUse, MarkerRead};
 use super::synthetic_heartbeat::STEP;
 use super::volume_device::{PERMANENT, VolumeDevice};
 use super::{Shared, State, block_devices, configfs, uptime};
-use crate::daemon::threads::{self, ThreadKind};
 use crate::device::ocfs2::Uuid;
+use crate::mirror::{ThreadKind, spawn};
 
 /// Keeps a disk that loses writes from causing a busy loop.
 const MIN_INTERVAL: Duration = Duration::from_millis(5);
@@ -41,7 +41,7 @@ impl Shared {
             is_device_mounted: false,
             has_failed: false,
         };
-        if let Err(error) = threads::spawn("presence", ThreadKind::Monitor, move || presence.run()) {
+        if let Err(error) = spawn("presence", ThreadKind::Monitor, move || presence.run()) {
             self.wake_after(|state| {
                 state.presence_threads.remove(name);
                 state.machine.markers_failed(name, strip_errno(&error));

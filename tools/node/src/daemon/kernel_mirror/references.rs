@@ -4,8 +4,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use super::ocfs2_tools_refcount::{Semaphores, Share};
-use crate::daemon::log::Log;
-use crate::daemon::monitor::Creator;
+use crate::mirror::Log;
+
+/// The kind of program that creates a region.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Creator {
+    /// One of ocfs2-tools, for a disk heartbeat of its own.
+    Tool,
+    Stack,
+}
 
 /// The references that keep ocfs2-tools from removing regions with the user heartbeat.
 #[derive(Default)]

@@ -19,7 +19,7 @@ use uo2cb_sys::mountinfo::Mounts;
 use uo2cb_sys::procfs;
 
 use super::uptime;
-use crate::daemon::log::Log;
+use crate::mirror::Log;
 
 const SCRIPT: &str = include_str!("region_guard.sh");
 const DEBUG_DIR: &str = "/sys/kernel/debug";

@@ -82,8 +82,9 @@ impl LogTarget {
     }
 }
 
+/// A handle to a node's log. Writing to it never blocks.
 #[derive(Clone)]
-pub(crate) struct Log {
+pub struct Log {
     /// `None` if the log has no destination.
     queues: Option<Arc<Queues>>,
     recent_errors: Arc<RecentErrors>,
@@ -294,8 +295,9 @@ impl Log {
         self.line(Level::Info, Limit::Exempt, &record.text, details);
     }
 
+    /// Logs a warning. Each call site has its own rate limit.
     #[track_caller]
-    pub(crate) fn warn(&self, line: &str) {
+    pub fn warn(&self, line: &str) {
         self.line(Level::Warning, Limit::by_call_site(), line, Details::default);
     }
 

@@ -7,16 +7,16 @@ use std::time::{Duration, Instant};
 
 use crossbeam_channel::bounded;
 use parking_lot::Mutex;
+use uo2cb_control::call_fault::{CallFault, Effect, MAX_RULES, Wait, too_many_rules};
 use uo2cb_core::tree::{Items, Object, Op, TargetError};
-use uo2cb_core::{Caller, Errno, ItemId, Name, Refusal, View, escape_bytes};
+use uo2cb_core::{Caller, Engine, Errno, ItemId, Name, Refusal, View, escape_bytes};
 use uo2cb_fast_clock::unix_now;
 use uo2cb_fusefs::{Respond, Responder};
 use uo2cb_protocol::{CallFaultState, Details, LogFields, RecordedCall, make};
 
-use super::Monitor;
+use super::{Call, CallHook, Monitor, Next, Stage};
 use crate::daemon::caller_signals::{InterruptOn, is_interrupted};
 use crate::daemon::threads::{self, ThreadKind};
-use uo2cb_control::call_fault::{CallFault, Effect, MAX_RULES, Wait, too_many_rules};
 
 /// The number of calls that a node remembers while it has rules.
 const MAX_HISTORY: usize = 10_000;
@@ -28,11 +28,11 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// The rules of a node.
 #[derive(Debug, Default)]
 pub(crate) struct CallFaults {
-    /// Whether `rules` is not empty. Calls on a node without rules read only this flag.
-    is_active: AtomicBool,
     rules: Mutex<Vec<Rule>>,
     /// Whether each rule of the node's options has affected a call. Unlike the counters, this survives a reset.
     pub(crate) initial_rules: Mutex<BTreeMap<String, bool>>,
+    /// After the shutdown, a warning for each rule that affected no call.
+    pub(crate) unused: Mutex<Vec<String>>,
     /// The removal flags of removed rules. A flag lives as long as a call that its rule has blocked.
     removed: Mutex<Vec<Weak<AtomicBool>>>,
     /// The calls since the first of the present rules was added. Locked after `rules`.
@@ -53,14 +53,10 @@ struct Rule {
     is_removed: Arc<AtomicBool>,
 }
 
-impl CallFaults {
-    pub(super) fn is_active(&self) -> bool {
-        self.is_active.load(Ordering::Relaxed)
-    }
-
+impl Monitor {
     /// Adds all of `faults`, or none. A rule that the node already has starts counting anew.
-    pub(crate) fn add(&self, faults: Vec<CallFault>) -> Result<(), String> {
-        let mut rules = self.rules.lock();
+    pub(crate) fn add_call_faults(&self, faults: Vec<CallFault>) -> Result<(), String> {
+        let mut rules = self.call_faults.rules.lock();
         let new = faults.iter().filter(|fault| rules.iter().all(|rule| rule.fault != **fault));
         if rules.len() + new.count() > MAX_RULES {
             return Err(too_many_rules());
@@ -73,17 +69,19 @@ impl CallFaults {
                 None => rules.push(Rule { fault, state, is_removed: Arc::default() }),
             }
         }
-        self.is_active.store(!rules.is_empty(), Ordering::Relaxed);
+        if !rules.is_empty() {
+            self.hooks.attach(Stage::CallFaults, FaultInjection);
+        }
         Ok(())
     }
 
     /// Removes all rules, which releases the calls that they block. Returns their final states.
-    pub(crate) fn clear(&self) -> Vec<CallFaultState> {
-        let mut rules = self.rules.lock();
-        self.is_active.store(false, Ordering::Relaxed);
-        *self.history.lock() = History::default();
+    pub(crate) fn clear_call_faults(&self) -> Vec<CallFaultState> {
+        let mut rules = self.call_faults.rules.lock();
+        self.hooks.detach(Stage::CallFaults);
+        *self.call_faults.history.lock() = History::default();
 
-        let mut removed = self.removed.lock();
+        let mut removed = self.call_faults.removed.lock();
         removed.retain(|flag| flag.strong_count() > 0);
         removed.extend(rules.iter().map(|rule| Arc::downgrade(&rule.is_removed)));
 
@@ -94,7 +92,9 @@ impl CallFaults {
         }
         states
     }
+}
 
+impl CallFaults {
     /// Whether a call that a removed rule has blocked is still unanswered.
     pub(super) fn is_releasing_calls(&self) -> bool {
         self.removed.lock().iter().any(|flag| flag.strong_count() > 0)
@@ -209,21 +209,17 @@ fn injected(errno: Errno) -> Refusal {
     Refusal::Subsystem(errno, "injected fault")
 }
 
-impl Monitor {
-    /// Submits a call, unless a rule makes it fail or blocks it first.
-    #[cold]
-    pub(super) fn submit_with_faults(
-        &self,
-        view: View,
-        caller: Caller,
-        op: Op<'_>,
-        responder: &mut dyn Responder,
-    ) {
-        let Some((call, owned)) = OwnedOp::of(&op) else {
-            return self.submit_from_mount(view, caller, op, responder);
+/// Passes a call on, unless a rule makes it fail or blocks it first.
+struct FaultInjection;
+
+impl CallHook for FaultInjection {
+    fn call(&self, call: Call<'_>, responder: &mut dyn Responder, next: Next<'_>) {
+        let Call { is_external, view, caller, .. } = call;
+        let Some((name, owned)) = OwnedOp::of(&call.op).filter(|_| is_external) else {
+            return next.call(call, responder);
         };
-        let Some((effect, is_rule_removed)) = self.select_effect(view, caller, call, &op) else {
-            return self.submit_from_mount(view, caller, op, responder);
+        let Some((effect, is_rule_removed)) = next.monitor.select_effect(view, caller, name, &call.op) else {
+            return next.call(call, responder);
         };
 
         // If no thread can be started, the dropped `Respond` answers with EIO.
@@ -231,7 +227,7 @@ impl Monitor {
             Effect::Fail(errno) => responder.respond(Err(injected(errno))),
             Effect::Before(wait) => {
                 let blocked = BlockedCall { caller, wait, is_rule_removed };
-                let monitor = self.this.clone();
+                let monitor = next.monitor.this.clone();
                 let respond = responder.defer();
                 let _ = threads::spawn("call-fault", ThreadKind::Monitor, move || {
                     if !blocked.wait() {
@@ -239,7 +235,8 @@ impl Monitor {
                     }
                     match monitor.upgrade() {
                         Some(monitor) => {
-                            monitor.submit_from_mount(view, caller, owned.borrow(), &mut Some(respond))
+                            let call = Call { is_external, view, caller, op: owned.borrow() };
+                            Next::after(&monitor, Stage::CallFaults).call(call, &mut Some(respond));
                         }
                         None => respond(Err(Refusal::ShuttingDown)),
                     }
@@ -256,12 +253,18 @@ impl Monitor {
                 });
                 if started.is_ok() {
                     let forward: Respond = Box::new(move |result| drop(sender.send(result)));
-                    self.submit_from_mount(view, caller, op, &mut Some(forward));
+                    next.call(call, &mut Some(forward));
                 }
             }
         }
     }
 
+    fn intercepts_read(&self, _: &Engine, _: View, _: ItemId, _: u8) -> bool {
+        true
+    }
+}
+
+impl Monitor {
     /// Counts the call in each matching rule. If one of them affects the call, logs that and returns the first
     /// such rule's effect and removal flag.
     fn select_effect(

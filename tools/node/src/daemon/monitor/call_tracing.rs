@@ -1,57 +1,55 @@
 //! Call tracing, which logs each call on the trees with its caller and result.
 
 use uo2cb_core::tree::{Answer, Op, SetAttr};
-use uo2cb_core::{Caller, Engine, Note, View};
-use uo2cb_fusefs::Respond;
+use uo2cb_core::{Engine, ItemId, Note, View};
+use uo2cb_fusefs::{Respond, Responder};
 use uo2cb_sys::procfs::name;
 
-use super::Monitor;
+use super::{Call, CallHook, Monitor, Next};
 
-/// The caller of a traced call.
-pub(super) struct TracedCaller {
-    caller: Caller,
-    program: Option<Vec<u8>>,
+pub(super) struct Tracing {
+    /// Otherwise only mkdir(2) and rmdir(2) of other processes are logged.
+    pub(super) logs_all: bool,
 }
 
-impl Monitor {
-    /// Returns `None` if `op` is not logged. Reads /proc, so call this outside the monitor's lock.
-    pub(super) fn traced_caller(
-        &self,
-        source_mount: Option<View>,
-        caller: Caller,
-        op: &Op<'_>,
-    ) -> Option<TracedCaller> {
-        let changes_directory = source_mount.is_some() && matches!(op, Op::Mkdir { .. } | Op::Rmdir { .. });
-        let is_logged = self.traces || self.logs_directories && changes_directory;
-        if !is_logged {
-            return None;
+impl CallHook for Tracing {
+    fn call(&self, call: Call<'_>, responder: &mut dyn Responder, next: Next<'_>) {
+        if !self.logs(&call) {
+            return next.call(call, responder);
         }
+        let logged = self.trace(&call, responder.defer(), next.monitor);
+        next.call(call, &mut Some(logged));
+    }
 
-        // Leave out the opening of a file, with or without truncation.
-        let opens = match op {
-            Op::Open { .. } => true,
-            Op::SetAttr(_, change) => *change == SetAttr { size: change.size, ..SetAttr::default() },
-            _ => false,
-        };
-        if opens { None } else { Some(TracedCaller { caller, program: name(caller.pid) }) }
+    fn intercepts_read(&self, _: &Engine, _: View, _: ItemId, _: u8) -> bool {
+        self.logs_all
+    }
+}
+
+impl Tracing {
+    fn logs(&self, call: &Call<'_>) -> bool {
+        match call.op {
+            Op::Mkdir { .. } | Op::Rmdir { .. } => self.logs_all || call.is_external,
+            // Leave out the opening of a file, with or without truncation.
+            Op::Open { .. } => false,
+            Op::SetAttr(_, change) if change == SetAttr { size: change.size, ..SetAttr::default() } => false,
+            _ => self.logs_all,
+        }
     }
 
     /// Wraps `respond` so that the call is logged when it is answered. Failed calls that would have modified the
     /// tree are left out, because the engine already logs them.
-    pub(super) fn trace(
-        &self,
-        engine: &Engine,
-        view: View,
-        TracedCaller { caller, program }: TracedCaller,
-        op: &Op<'_>,
-        respond: Respond,
-    ) -> Respond {
+    fn trace(&self, call: &Call<'_>, respond: Respond, monitor: &Monitor) -> Respond {
+        let Call { view, caller, ref op, .. } = *call;
+        let program = name(caller.pid);
         // Resolve the path now, because the call may remove it.
-        let Some((call, path, value)) = op.describe(engine.tree(view).items()) else { return respond };
+        let described = monitor.with_lock(|state| op.describe(state.engine.tree(view).items()));
+        let Some((call, path, value)) = described else { return respond };
+
         let read_only = op.is_lookup();
-        let clock = self.clock.clone();
-        let log = self.log.clone();
-        let is_trace = self.traces;
+        let clock = monitor.clock.clone();
+        let log = monitor.log.clone();
+        let is_trace = self.logs_all;
         let begin = clock.mono();
 
         Box::new(move |result| {

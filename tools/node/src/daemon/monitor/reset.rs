@@ -7,7 +7,7 @@ use crossbeam_channel::{Receiver, RecvTimeoutError, bounded};
 use uo2cb_core::Config;
 use uo2cb_core::heartbeat::{mainline_methods, methods};
 
-use super::{CloseReason, Monitor, PendingRequest};
+use super::{CloseReason, Monitor, PendingRequest, Stage};
 
 /// The limit for each step that waits for a disk, a thread or the kernel.
 const STEP_TIMEOUT: Duration = Duration::from_secs(15);
@@ -34,7 +34,7 @@ impl Monitor {
         });
 
         // The engine now rejects all calls, so a released call cannot change the new tree.
-        self.call_faults.clear();
+        self.clear_call_faults();
         self.disks.release_faults();
         let written = stopped.recv_timeout(STEP_TIMEOUT).map_err(|_| ResetTimeout::FinalHeartbeat);
         let released = self.wait_for_released_calls();
@@ -93,7 +93,7 @@ impl Monitor {
 
         while barrier.recv_timeout(BLOCKED_MOUNT_TIMEOUT) == Err(RecvTimeoutError::Timeout) {
             let is_blocked = self.with_lock(|state| state.pending.values().any(is_from_mount));
-            if is_blocked || self.call_faults.is_active() || started.elapsed() >= STEP_TIMEOUT {
+            if is_blocked || self.hooks.is_attached(Stage::CallFaults) || started.elapsed() >= STEP_TIMEOUT {
                 return;
             }
         }

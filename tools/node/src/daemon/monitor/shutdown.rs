@@ -46,11 +46,11 @@ impl Monitor {
     pub(crate) fn shut_down(&self) -> bool {
         self.enter(|state, now| state.engine.handle(now, Input::Shutdown));
         // Release the calls that rules block. The engine now rejects them.
-        let mut rules = self.call_faults.clear();
+        let mut rules = self.clear_call_faults();
         rules.retain(|state| self.call_faults.initial_rules.lock().get(&state.rule) != Some(&true));
         for warning in rules.iter().filter_map(CallFaultState::unused_warning) {
             self.log.warn(&warning);
-            self.unused_call_faults.lock().push(warning);
+            self.call_faults.unused.lock().push(warning);
         }
 
         let written = match self.fast_clock() {

@@ -119,7 +119,7 @@ fn crash_in_the_monitor() {
         Some("enter") => Box::new(move |_| reentrant.delivered(ConsumerId(0), 0)),
         _ => Box::new(|_| panic!("on purpose")),
     };
-    monitor.request(None, View::Config, Caller::default(), Op::List(ItemId::ROOT), respond);
+    monitor.request(View::Config, Caller::default(), Op::List(ItemId::ROOT), respond);
     std::process::exit(0);
 }
 
@@ -194,7 +194,7 @@ fn node_identity_is_kept_up_to_date() {
     let at_reply = Arc::clone(&own);
     let respond = Box::new(move |_| answer.send(format!("{at_reply:?}")).unwrap());
     let op = Op::Store { item, attribute, data: b"panic\n" };
-    monitor.request(None, View::Config, Caller::default(), op, respond);
+    monitor.request(View::Config, Caller::default(), op, respond);
     let snapshot = answered.recv_timeout(TIMEOUT).unwrap();
     assert!(snapshot.contains("panic: true"), "{snapshot}");
 

@@ -1,11 +1,11 @@
 //! Returns a running node to the state in which it was started.
 
 use crossbeam_channel::{Receiver, Select};
+use uo2cb_control::CallFault;
 use uo2cb_core::Config;
 
 use super::{LOG_FLUSH_TIMEOUT, Node};
 use crate::daemon::reset_request::ResetReply;
-use uo2cb_control::CallFault;
 
 /// The options that a reset applies again, and the requests to do so.
 pub(super) struct Resets {
@@ -51,7 +51,7 @@ impl Node {
 
         // Add the rules last. A call that one of them blocks would keep the kernel from updating its caches.
         self.monitor.wait_for_mounts().map_err(|timeout| timeout.to_string())?;
-        self.monitor.call_faults.add(resets.call_faults.clone())?;
+        self.monitor.add_call_faults(resets.call_faults.clone())?;
         configured
     }
 }

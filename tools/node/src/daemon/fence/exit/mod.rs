@@ -172,11 +172,11 @@ pub(crate) fn self_fence(why: impl fmt::Display) -> ! {
 /// Whether the host still uses a shared volume although the local node is not up in any region.
 static VOLUME_IN_USE: AtomicBool = AtomicBool::new(false);
 
-/// Like [`self_fence`], but for a host that is still writing to a volume while other nodes recover it.
+/// Self-fences a host that is still writing to a volume while other nodes recover it.
 ///
 /// A fence action normally skips its reboot if the local node is not up in any region. This function disables
 /// that exception.
-pub(crate) fn self_fence_with_volume_in_use(why: impl fmt::Display) -> ! {
+pub fn self_fence_with_volume_in_use(why: impl fmt::Display) -> ! {
     VOLUME_IN_USE.store(true, Ordering::SeqCst);
     self_fence(why)
 }
