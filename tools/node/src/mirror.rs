@@ -21,7 +21,7 @@ use crate::daemon::threads::mark_node_thread;
 pub use crate::daemon::threads::{ThreadKind, spawn};
 pub use crate::error::{KERNEL_CLUSTER_DIR, errno};
 use crate::setup::Cluster;
-use crate::{Error, Subscription, Tree};
+use crate::{Error, Node, Subscription, Tree};
 
 /// Creates a cluster in the node's tree. The second argument is the name of the local node.
 pub type ApplyCluster<'a> = &'a dyn Fn(&Cluster, &str) -> Result<(), Error>;
@@ -54,6 +54,9 @@ pub trait MirrorHandle: Send + Sync {
 /// The mirror of a program that does not link one.
 #[derive(Debug)]
 pub enum NoMirror {}
+
+/// The node of this crate's own tests.
+pub type NodeWithoutMirror = Node<NoMirror>;
 
 impl Mirror for NoMirror {
     fn start(_: NodeHandle, _: ApplyCluster<'_>, _: bool) -> io::Result<Self> {

@@ -110,8 +110,7 @@ mod tests {
     use uo2cb_test_support::poll::until;
 
     use super::*;
-    use crate::Node;
-    use crate::mirror::MirrorHandle;
+    use crate::mirror::{MirrorHandle, NodeWithoutMirror as Node};
 
     /// A fake kernel mirror with one volume. The flag is true while that volume is mounted.
     struct Volume(AtomicBool);

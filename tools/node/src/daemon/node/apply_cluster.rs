@@ -3,8 +3,10 @@
 use uo2cb_core::{Refusal, explain_bind_error};
 
 use super::Node;
+use crate::daemon::in_process_tree::Tree;
 use crate::daemon::net::LOOPBACK_ONLY;
 use crate::error::Error;
+use crate::mirror::Mirror;
 use crate::setup::{Cluster, ConfigProblems, Member, bad_name};
 
 impl Cluster {
@@ -13,7 +15,7 @@ impl Cluster {
     ///
     /// Every member is added with its port, address and number. Then the local node is marked, which makes
     /// the node listen. An error names the step that failed. Earlier steps are not rolled back.
-    pub fn apply(&self, node: &Node, local: &str) -> Result<(), Error> {
+    pub fn apply<M: Mirror>(&self, node: &Node<M>, local: &str) -> Result<(), Error> {
         let local = self.local(Some(local)).map_err(Error::Cluster)?;
         if let Some(why) = bad_name(&self.name) {
             return Err(invalid(format!("the cluster name {why}")));
@@ -24,7 +26,7 @@ impl Cluster {
             return Err(invalid(format!("node {name} is at {address}, but {LOOPBACK_ONLY}")));
         }
 
-        let tree = Writer { node, dir: format!("cluster/{}", self.name) };
+        let tree = Writer { node: node.config(), dir: format!("cluster/{}", self.name) };
         tree.mkdir("")?;
         for (file, value) in self.settings.network_timeouts() {
             tree.write(file, value)?;
@@ -80,7 +82,7 @@ fn invalid(why: String) -> Error {
 /// Creates directories and writes attributes in a cluster's directory. Its errors name the path and the
 /// value.
 struct Writer<'a> {
-    node: &'a Node,
+    node: Tree<'a>,
     dir: String,
 }
 
@@ -103,6 +105,7 @@ impl Writer<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::mirror::NodeWithoutMirror as Node;
 
     fn cluster(nodes: &str, settings: &str) -> Cluster {
         let settings = settings.parse().unwrap_or_default();

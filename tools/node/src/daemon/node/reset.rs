@@ -6,6 +6,7 @@ use uo2cb_core::Config;
 
 use super::{LOG_FLUSH_TIMEOUT, Node};
 use crate::daemon::reset_request::ResetReply;
+use crate::mirror::Mirror;
 
 /// The options that a reset applies again, and the requests to do so.
 pub(super) struct Resets {
@@ -15,7 +16,7 @@ pub(super) struct Resets {
     pub(super) call_faults: Vec<CallFault>,
 }
 
-impl Node {
+impl<M: Mirror> Node<M> {
     /// Carries out `reset` requests until a shutdown is requested. `set_up` creates the initial cluster, if there is
     /// one. Returns immediately if the node does not [allow resets](super::Builder::allow_reset).
     #[doc(hidden)]
