@@ -115,7 +115,7 @@ impl Daemon {
         let clock = self.open_clock(&socket)?;
 
         let format = if self.0.has_json_log { LogFormat::Json } else { LogFormat::Text };
-        let mut builder: uo2cb::Builder = self.0.builder().control(&socket).log(log.target, format);
+        let mut builder: Builder = self.0.builder().control(&socket).log(log.target, format);
         if let Some(clock) = &clock {
             builder = builder.clock(clock);
         }

@@ -9,7 +9,6 @@
 //! - `control_server` serves the control socket. `in_process_tree` and `in_process_consumers` serve the
 //!   embedding program, and `shadow` serves traced programs on a host without FUSE.
 //! - `fence` terminates the process when the node self-fences, and `fence_action` has what it does in addition.
-//! - `kernel_mirror` mirrors the node's membership into the host kernel's o2cb.
 
 mod callback_panics;
 mod caller_signals;
@@ -23,7 +22,6 @@ pub(crate) mod fence;
 pub(crate) mod fence_action;
 pub(crate) mod in_process_consumers;
 pub(crate) mod in_process_tree;
-pub(crate) mod kernel_mirror;
 pub(crate) mod log;
 mod mailbox;
 pub(crate) mod monitor;

@@ -5,13 +5,13 @@ use std::sync::Weak;
 use uo2cb_core::tree::Op;
 use uo2cb_core::{Caller, ItemId, Refusal};
 use uo2cb_fusefs::{Respond, Responder};
+use uo2cb_node::mirror::{Call, CallHook, MirrorHandle, Next};
 
 use super::device_search::NewRegion;
 use super::pending_unlinks::PendingUnlink;
 use super::references::{self, Creator};
 use super::region_name::RegionName;
 use super::{Shared, uptime};
-use crate::mirror::{Call, CallHook, MirrorHandle, Next};
 
 type Reply = Box<dyn FnOnce() + Send>;
 

@@ -13,6 +13,9 @@ use uo2cb_blockio::{Device, read_any};
 use uo2cb_control::state_dir;
 use uo2cb_core::heartbeat::disk::{Block, Extent};
 use uo2cb_core::{ItemId, NodeNum, Refusal};
+use uo2cb_node::device::ocfs2::{AreaError, heartbeat_area};
+use uo2cb_node::mirror::errno;
+use uo2cb_node::mirror::{ThreadKind, spawn};
 use uo2cb_sys::error::with_context;
 use uo2cb_sys::escape::escape_path;
 
@@ -20,9 +23,6 @@ use super::region_name::RegionName;
 use super::state::{Contents, CrashWait};
 use super::synthetic_heartbeat::STEP;
 use super::{Shared, block_devices, boot_id, uptime};
-use crate::device::ocfs2::{AreaError, heartbeat_area};
-use crate::mirror::errno;
-use crate::mirror::{ThreadKind, spawn};
 
 /// A file in the state directory. It has the boot ID for as long as the kernel has regions with the disk heartbeat.
 const RECORD_FILE: &str = "disk-heartbeat";

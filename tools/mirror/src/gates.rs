@@ -4,12 +4,12 @@ use std::sync::Arc;
 use std::time::Duration;
 use std::{io, thread};
 
+use uo2cb_node::mirror::{ThreadKind, spawn};
 use uo2cb_sys::escape::strip_errno;
 
 use super::ocfs2_tools_refcount::{self, Share};
 use super::state::Gate;
 use super::{Shared, State};
-use crate::mirror::{ThreadKind, spawn};
 
 /// How often the thread of a closed gate asks whether to open it.
 const GATE_POLL_INTERVAL: Duration = Duration::from_millis(100);

@@ -11,7 +11,7 @@ use super::marker::{
 };
 use super::peer::{DeathState, Peer, SignOfLife};
 use super::{INACTIVITY_TIMEOUT, JOIN_WAIT, MirrorState, Obstacle, Phase, Region};
-use crate::daemon::kernel_mirror::synthetic_heartbeat::STEP;
+use crate::synthetic_heartbeat::STEP;
 
 /// Why the local node writes no markers on a volume that it has joined.
 #[derive(Clone, PartialEq, Eq, Debug)]

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use super::super::*;
 use super::daemon::Daemon;
-use crate::daemon::kernel_mirror::synthetic_heartbeat::STEP;
+use crate::synthetic_heartbeat::STEP;
 
 pub(super) const ALL: [usize; 3] = [0, 1, 2];
 pub(super) const NAMES: [&str; 3] = ["A", "B", "C"];

@@ -10,14 +10,14 @@ use std::time::Duration;
 
 use uo2cb_core::NodeNum;
 use uo2cb_fast_clock::unix_now;
+use uo2cb_node::device::ocfs2::Uuid;
+use uo2cb_node::mirror::{ThreadKind, spawn};
 use uo2cb_sys::escape::strip_errno;
 
 use super::state::{Contents, DeviceUse, MarkerRead};
 use super::synthetic_heartbeat::STEP;
 use super::volume_device::{PERMANENT, VolumeDevice};
 use super::{Shared, State, block_devices, configfs, uptime};
-use crate::device::ocfs2::Uuid;
-use crate::mirror::{ThreadKind, spawn};
 
 /// Keeps a disk that loses writes from causing a busy loop.
 const MIN_INTERVAL: Duration = Duration::from_millis(5);

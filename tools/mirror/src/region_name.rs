@@ -1,6 +1,6 @@
 //! Tells whether a region is named after a volume.
 
-use crate::device::ocfs2::Uuid;
+use uo2cb_node::device::ocfs2::Uuid;
 
 /// What a region's name says about its volume.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -14,6 +14,9 @@ use rustix::io::Errno;
 use rustix::mount::{UnmountFlags, mount_bind, unmount};
 use rustix::process::geteuid;
 use uo2cb_core::{NodeNum, NodeSet, nodeman};
+use uo2cb_node::mirror::KERNEL_CLUSTER_DIR;
+use uo2cb_node::mirror::Log;
+use uo2cb_node::setup::{Cluster, Member, Settings};
 use uo2cb_sys::error::with_context;
 use uo2cb_sys::procfs::fd_path;
 
@@ -21,9 +24,6 @@ use super::private_disk::{self, SLOT_BYTES, SLOT_COUNT, START_BLOCK};
 use super::region_guard::{IfUsed, Ownership, RegionGuard};
 use super::state::Probe;
 use super::synthetic_heartbeat::DEAD_THRESHOLD;
-use crate::mirror::KERNEL_CLUSTER_DIR;
-use crate::mirror::Log;
-use crate::setup::{Cluster, Member, Settings};
 
 const O2HB_DEBUG_DIR: &str = "/sys/kernel/debug/o2hb";
 /// Has a directory for each lock domain. The path is relative to `O2HB_DEBUG_DIR`.
@@ -180,7 +180,7 @@ impl KernelStack {
     }
 
     pub(super) fn uncover(&self) -> io::Result<()> {
-        if crate::mountpoint::ours(Path::new(KERNEL_CLUSTER_DIR)) {
+        if uo2cb_node::mountpoint::ours(Path::new(KERNEL_CLUSTER_DIR)) {
             unmount(KERNEL_CLUSTER_DIR, UnmountFlags::DETACH)?;
         }
         Ok(())

@@ -4,7 +4,7 @@ use std::net::Ipv4Addr;
 
 use super::super::marker::{Details, encode_address};
 use super::*;
-use crate::daemon::kernel_mirror::synthetic_heartbeat::STEP;
+use crate::synthetic_heartbeat::STEP;
 
 const PEER_ADDRESS: SocketAddrV4 = SocketAddrV4::new(Ipv4Addr::LOCALHOST, 1);
 

@@ -12,7 +12,7 @@ use std::time::Duration;
 use uo2cb_core::NodeNum;
 use uo2cb_core::heartbeat::disk::{Block, PERIOD};
 
-use crate::daemon::kernel_mirror::synthetic_heartbeat::DEAD_MS;
+use crate::synthetic_heartbeat::DEAD_MS;
 
 /// Allows for the cycle that reads the last heartbeat, and for late cycles, which a peer does not count.
 const EXTRA_BEATS: u32 = 4;

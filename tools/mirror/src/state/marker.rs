@@ -20,7 +20,7 @@ use std::time::Duration;
 use uo2cb_core::NodeNum;
 use uo2cb_core::heartbeat::disk::Block;
 
-use crate::daemon::kernel_mirror::synthetic_heartbeat::DEAD_MS;
+use crate::synthetic_heartbeat::DEAD_MS;
 
 const MAGIC: &[u8] = b"uo2m";
 const ACKNOWLEDGMENTS: std::ops::Range<usize> = 56..496;

@@ -10,13 +10,13 @@ use std::path::{Path, PathBuf};
 use uo2cb_blockio::{Device as _, DirectFile, read_any};
 use uo2cb_core::NodeNum;
 use uo2cb_fast_clock::unix_now;
+use uo2cb_node::device::ocfs2::{Area, AreaError, Uuid, heartbeat_area};
 use uo2cb_sys::error::with_context;
 use uo2cb_sys::escape::escape_path;
 
 use super::block_devices;
 use super::private_disk::Aligned;
 use super::state::Marker;
-use crate::device::ocfs2::{Area, AreaError, Uuid, heartbeat_area};
 
 const MAX_SECTOR_BYTES: usize = 4096;
 /// mkfs.ocfs2 fills the blocks before the superblock with this byte, except for some text in the first two sectors.

@@ -6,13 +6,13 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use uo2cb_node::mirror::{ThreadKind, spawn};
 use uo2cb_sys::escape::strip_errno;
 
 use super::region_name::RegionName;
 use super::state::Contents;
 use super::synthetic_heartbeat::STEP;
 use super::{Shared, State, block_devices, uptime};
-use crate::mirror::{ThreadKind, spawn};
 
 /// A mkdir(2) that has created a region, but has not returned yet.
 pub(super) struct NewRegion {

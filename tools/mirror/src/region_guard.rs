@@ -14,12 +14,12 @@ use std::process::{Child, Command, Stdio};
 use std::thread;
 use std::time::Duration;
 
+use uo2cb_node::mirror::Log;
 use uo2cb_sys::error::with_context;
 use uo2cb_sys::mountinfo::Mounts;
 use uo2cb_sys::procfs;
 
 use super::uptime;
-use crate::mirror::Log;
 
 const SCRIPT: &str = include_str!("region_guard.sh");
 const DEBUG_DIR: &str = "/sys/kernel/debug";

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use super::super::*;
 use super::model::{ALL, Cluster, KernelRegion, NAMES, num};
-use crate::daemon::kernel_mirror::synthetic_heartbeat::STEP;
+use crate::synthetic_heartbeat::STEP;
 
 /// A disk without a volume. Each other disk has the name of its volume.
 const OTHER_DISK: &str = "other";

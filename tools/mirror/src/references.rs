@@ -3,8 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
+use uo2cb_node::mirror::Log;
+
 use super::ocfs2_tools_refcount::{Semaphores, Share};
-use crate::mirror::Log;
 
 /// The kind of program that creates a region.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -1,6 +1,8 @@
 //! Mirrors the node's membership into the host kernel's o2cb, so that mounted OCFS2 file systems follow the
 //! uo2cb tree.
 //!
+//! This crate is internal to uo2cb and unstable: any release may change it. Programs use the `uo2cb` crate.
+//!
 //! OCFS2 learns which nodes are alive from the kernel's own cluster stack, and that stack reads a heartbeat
 //! disk. The daemon therefore gives the kernel a small private disk for each region in which the local node
 //! is up. The kernel writes its own heartbeat to that disk. The daemon writes synthetic heartbeats for the
@@ -22,6 +24,7 @@
 //! | `examine` | Reads the volume and the markers on one device |
 //! | `gate` | Keeps one volume closed |
 //! | `presence` | Reads and writes the markers of one volume |
+#![cfg_attr(test, allow(clippy::disallowed_methods))]
 
 mod block_devices;
 mod call_hook;
@@ -67,16 +70,16 @@ use uo2cb_core::heartbeat::disk::Extent;
 use uo2cb_core::heartbeat::{Cause, Edge, Event};
 use uo2cb_core::{ItemId, NodeNum, NodeSet, Refusal, RegionStatus, nodeman};
 use uo2cb_fast_clock::unix_now;
+use uo2cb_node::mirror::{
+    ApplyCluster, Log, Mirror, MirrorHandle, NodeHandle, ThreadKind, self_fence_with_volume_in_use, spawn,
+};
+use uo2cb_node::setup::Member;
+use uo2cb_node::{Error, Subscription, Tree};
 use uo2cb_protocol::{self as protocol, make};
 use uo2cb_sys::error::with_context;
 
 use self::state::{HeartbeatMode, KernelView, MirrorState, NodeEvent};
 use self::synthetic_heartbeat::{Kernel, STEP, SyntheticHeartbeat};
-use crate::mirror::{
-    ApplyCluster, Log, Mirror, MirrorHandle, NodeHandle, ThreadKind, self_fence_with_volume_in_use, spawn,
-};
-use crate::setup::Member;
-use crate::{Error, Subscription, Tree};
 
 /// How often the queued events are searched for the loss of the local node.
 const FENCE_POLL_INTERVAL: Duration = Duration::from_millis(50);

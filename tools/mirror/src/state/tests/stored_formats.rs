@@ -8,13 +8,11 @@ use std::time::Duration;
 use uo2cb_core::heartbeat::Edge;
 use uo2cb_core::{NodeNum, NodeSet};
 
-use crate::daemon::kernel_mirror::state::{
-    HeartbeatMode, KernelView, Marker, MarkerRead, MirrorState, NodeEvent, Obstacle,
-};
+use crate::state::{HeartbeatMode, KernelView, Marker, MarkerRead, MirrorState, NodeEvent, Obstacle};
 
 const RECORDINGS: [&str; 2] = [
-    include_str!("../../../../../../../tests/compat/e9ecbf8/mirror.txt"),
-    include_str!("../../../../../../../tests/compat/24b0fdf/mirror.txt"),
+    include_str!("../../../../../tests/compat/e9ecbf8/mirror.txt"),
+    include_str!("../../../../../tests/compat/24b0fdf/mirror.txt"),
 ];
 const NOW: Duration = Duration::from_secs(1300);
 const IGNORED_FIELD: std::ops::Range<usize> = 48..56;

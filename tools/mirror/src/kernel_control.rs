@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use uo2cb_core::{NodeNum, NodeSet, nodeman};
+use uo2cb_node::mirror::KERNEL_CLUSTER_DIR;
 use uo2cb_sys::escape::strip_errno;
 
 use super::private_disk::Disk;
@@ -13,7 +14,6 @@ use super::region_guard::IfUsed;
 use super::state::KernelTask;
 use super::synthetic_heartbeat::{Kernel, STEP, SyntheticHeartbeat};
 use super::{Region, Shared, configfs, fence_for, first_region};
-use crate::mirror::KERNEL_CLUSTER_DIR;
 
 /// How long a stopping daemon waits for its final markers. A write never returns if the disk hangs.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(2);

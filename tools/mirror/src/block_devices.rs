@@ -10,12 +10,12 @@ use rustix::fs::{AtFlags, CWD, FileType, StatxFlags, major, minor, statx};
 use rustix::io::Errno;
 use uo2cb_blockio::{Device as _, DirectFile, OpenError, read_any};
 use uo2cb_fast_clock::unix_now;
+use uo2cb_node::device::ocfs2::{AreaError, heartbeat_area, volume_uuid};
 use uo2cb_sys::mountinfo::Mounts;
 use uo2cb_sys::procfs;
 
 use super::state::{Contents, DeviceUse, ListedDevice, Marker, MarkerRead, OpenDevice};
 use super::{disk_location, private_disk, uptime};
-use crate::device::ocfs2::{AreaError, heartbeat_area, volume_uuid};
 
 const BLOCK_DEVICES_DIR: &str = "/sys/class/block";
 /// Has a directory for each device with a mounted volume, whatever the mount namespace.

@@ -9,7 +9,7 @@ use uo2cb_core::heartbeat::disk::PERIOD;
 
 use super::marker::{Marker, MarkerRead, is_acknowledged};
 use super::{MirrorState, Phase, Region};
-use crate::daemon::kernel_mirror::synthetic_heartbeat::STEP;
+use crate::synthetic_heartbeat::STEP;
 
 /// Why a volume is closed.
 #[derive(Clone, PartialEq, Eq, Debug)]
