@@ -10,7 +10,12 @@ use uo2cb_core::{Caller, Refusal, Timestamp};
 use crate::inode;
 
 pub(crate) fn caller(request: &Request) -> Caller {
-    Caller { pid: request.pid(), uid: request.uid(), gid: request.gid() }
+    // The IDs are missing only on an ID-mapped mount, which this file system does not allow.
+    Caller {
+        pid: request.pid(),
+        uid: request.uid().unwrap_or(u32::MAX),
+        gid: request.gid().unwrap_or(u32::MAX),
+    }
 }
 
 pub(crate) fn errno(error: Refusal) -> fuser::Errno {
@@ -66,29 +71,22 @@ pub(crate) fn is_non_executable_file(attr: &Attr) -> bool {
     attr.object.file_type() == FileType::File && attr.meta.mode & 0o111 == 0
 }
 
-pub(crate) fn set_attr(
-    mode: Option<u32>,
-    uid: Option<u32>,
-    gid: Option<u32>,
-    size: Option<u64>,
-    atime: Option<TimeOrNow>,
-    mtime: Option<TimeOrNow>,
-) -> SetAttr {
-    let mode = mode.map(|mode| (mode & 0o7777) as u16);
-    SetAttr { mode, uid, gid, atime: atime.map(time), mtime: mtime.map(time), size }
+pub(crate) fn set_attr(changes: &fuser::SetAttr) -> SetAttr {
+    let fuser::SetAttr { mode, uid, gid, size, atime, mtime, .. } = *changes;
+    SetAttr {
+        mode: mode.map(|mode| mode.bits()),
+        uid,
+        gid,
+        atime: atime.map(time),
+        mtime: mtime.map(time),
+        size,
+    }
 }
 
 fn time(time: TimeOrNow) -> SetTime {
     match time {
         TimeOrNow::Now => SetTime::Now,
-        // fuser miscomputes times before 1970: it subtracts the nanoseconds, although they should be added to
-        // the negative seconds. Recover the two values that the kernel sent.
-        TimeOrNow::SpecificTime(time) => SetTime::To(match UNIX_EPOCH.duration_since(time) {
-            Ok(before) if !before.is_zero() => {
-                Timestamp { secs: (before.as_secs() as i64).wrapping_neg(), nanos: before.subsec_nanos() }
-            }
-            _ => stamp(time),
-        }),
+        TimeOrNow::SpecificTime(time) => SetTime::To(stamp(time)),
     }
 }
 
@@ -122,8 +120,8 @@ fn stamp(time: SystemTime) -> Timestamp {
     };
     // Round the seconds down, because the nanoseconds are added to them.
     let up = before.subsec_nanos() > 0;
-    let secs = i64::try_from(before.as_secs()).unwrap_or(i64::MAX).saturating_add(i64::from(up));
-    Timestamp { secs: -secs, nanos: if up { 1_000_000_000 - before.subsec_nanos() } else { 0 } }
+    let secs = 0_i64.saturating_sub_unsigned(before.as_secs() + u64::from(up));
+    Timestamp { secs, nanos: if up { 1_000_000_000 - before.subsec_nanos() } else { 0 } }
 }
 
 /// Returns `(readable, writable)`. As in Linux, access mode 3 allows neither.
@@ -149,7 +147,7 @@ mod tests {
 
     #[test]
     fn timestamps_before_1970_round_trip() {
-        for (secs, nanos) in [(0, 0), (-1, 0), (-1, 999_999_999), (-2, 1), (1, 5)] {
+        for (secs, nanos) in [(0, 0), (-1, 0), (-1, 999_999_999), (-2, 1), (1, 5), (i64::MIN, 0)] {
             let expected = Timestamp { secs, nanos };
             assert_eq!(stamp(system_time(expected)), expected);
         }

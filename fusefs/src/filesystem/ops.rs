@@ -11,12 +11,12 @@
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
-use std::time::SystemTime;
 
 use fuser::{
-    AccessFlags, BsdFileFlags, Errno, FileHandle, Filesystem, FopenFlags, Generation, INodeNo, InitFlags,
-    KernelConfig, LockOwner, OpenFlags, RenameFlags, ReplyAttr, ReplyCreate, ReplyData, ReplyDirectory,
-    ReplyEmpty, ReplyEntry, ReplyOpen, ReplyStatfs, ReplyWrite, ReplyXattr, Request, TimeOrNow, WriteFlags,
+    AccessFlags, Errno, FileHandle, FileType, Filesystem, FopenFlags, Generation, INodeNo, InitFlags,
+    KernelConfig, LockOwner, Mode, OpenFlags, Owner, RenameFlags, ReplyAttr, ReplyCreate, ReplyData,
+    ReplyDirectory, ReplyEmpty, ReplyEntry, ReplyOpen, ReplyStatfs, ReplyWrite, ReplyXattr, Request,
+    SecurityContext, SetAttr, WriteFlags,
 };
 use uo2cb_core::tree::{Answer, Forbidden, Object, Op, TargetError, Tree};
 use uo2cb_core::{Refusal, View};
@@ -37,6 +37,8 @@ impl Filesystem for TreeFilesystem {
         // Enabling `FUSE_PARALLEL_DIROPS` fails on old kernels. Ignore that error, because those kernels
         // merely serialize the operations on one directory.
         let _ = config.add_capabilities(InitFlags::FUSE_PARALLEL_DIROPS);
+        // Like configfs, complete asynchronous I/O in the call that submits it.
+        config.remove_capabilities(InitFlags::FUSE_ASYNC_DIO);
         // Allow the largest possible write request, 256 pages, although an attribute accepts only one page. A
         // writev(2) needs the room, because even a short segment occupies a whole page of the request.
         let _ = config.set_max_write(1024 * 1024);
@@ -81,26 +83,17 @@ impl Filesystem for TreeFilesystem {
         &self,
         request: &Request,
         ino: INodeNo,
-        mode: Option<u32>,
-        uid: Option<u32>,
-        gid: Option<u32>,
-        size: Option<u64>,
-        atime: Option<TimeOrNow>,
-        mtime: Option<TimeOrNow>,
-        _: Option<SystemTime>,
+        changes: SetAttr,
         _: Option<FileHandle>,
-        _: Option<SystemTime>,
-        _: Option<SystemTime>,
-        _: Option<SystemTime>,
-        _: Option<BsdFileFlags>,
+        _: bool,
         reply: ReplyAttr,
     ) {
-        let change = type_conversion::set_attr(mode, uid, gid, size, atime, mtime);
+        let change = type_conversion::set_attr(&changes);
 
         // Handles an object that has been removed but is still open. The tree does not change, and no further
         // checks apply.
         let removed = move |state: &MountState| state.known.change_removed(ino.0, change);
-        let size_is_valid = size.is_none_or(|size| size <= Tree::SIZE_MAX);
+        let size_is_valid = changes.size.is_none_or(|size| size <= Tree::SIZE_MAX);
         if size_is_valid && !self.read_tree(|tree| tree.attr(inode::object(ino.0)).is_ok()) {
             if let Some(attr) = removed(&self.state) {
                 self.state.count_request();
@@ -138,17 +131,29 @@ impl Filesystem for TreeFilesystem {
         request: &Request,
         parent: INodeNo,
         name: &OsStr,
-        mode: u32,
+        kind: FileType,
+        _: Mode,
+        _: Mode,
         _: u32,
-        _: u32,
+        _: Owner,
+        _: &[SecurityContext<'_>],
         reply: ReplyEntry,
     ) {
-        let regular = matches!(mode & libc::S_IFMT, 0 | libc::S_IFREG);
-        let call = if regular { Forbidden::NewFile } else { Forbidden::SpecialFile };
+        let call = if kind == FileType::RegularFile { Forbidden::NewFile } else { Forbidden::SpecialFile };
         self.forbidden(request, parent, name, call, reply);
     }
 
-    fn mkdir(&self, request: &Request, parent: INodeNo, name: &OsStr, _: u32, _: u32, reply: ReplyEntry) {
+    fn mkdir(
+        &self,
+        request: &Request,
+        parent: INodeNo,
+        name: &OsStr,
+        _: Mode,
+        _: Mode,
+        _: Owner,
+        _: &[SecurityContext<'_>],
+        reply: ReplyEntry,
+    ) {
         let op = Op::Mkdir { dir: inode::item(parent.0), name: name.as_bytes() };
         self.call_with_entry_reply(request, parent, op, reply);
     }
@@ -169,7 +174,16 @@ impl Filesystem for TreeFilesystem {
         );
     }
 
-    fn symlink(&self, request: &Request, parent: INodeNo, name: &OsStr, target: &Path, reply: ReplyEntry) {
+    fn symlink(
+        &self,
+        request: &Request,
+        parent: INodeNo,
+        name: &OsStr,
+        target: &Path,
+        _: Owner,
+        _: &[SecurityContext<'_>],
+        reply: ReplyEntry,
+    ) {
         let caller = caller(request);
         let name = name.as_bytes();
         let target = target.as_os_str().as_bytes();
@@ -196,6 +210,7 @@ impl Filesystem for TreeFilesystem {
         _: INodeNo,
         _: &OsStr,
         flags: RenameFlags,
+        _: Option<Owner>,
         reply: ReplyEmpty,
     ) {
         if self.view == View::Sysfs && !flags.is_empty() {
@@ -219,9 +234,12 @@ impl Filesystem for TreeFilesystem {
         request: &Request,
         parent: INodeNo,
         name: &OsStr,
-        _: u32,
-        _: u32,
-        _: i32,
+        _: Mode,
+        _: Mode,
+        _: OpenFlags,
+        _: bool,
+        _: Owner,
+        _: &[SecurityContext<'_>],
         reply: ReplyCreate,
     ) {
         let dir = inode::item(parent.0);
@@ -231,7 +249,7 @@ impl Filesystem for TreeFilesystem {
         });
     }
 
-    fn open(&self, request: &Request, ino: INodeNo, flags: OpenFlags, reply: ReplyOpen) {
+    fn open(&self, request: &Request, ino: INodeNo, flags: OpenFlags, _: bool, reply: ReplyOpen) {
         let Object::Attribute(item, attribute) = inode::object(ino.0) else {
             return reply.error(Errno::EISDIR);
         };

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use fuser::{
     BackgroundSession, Config, Errno, FileAttr, FileHandle, FileType, Filesystem, Generation, INodeNo,
-    MountOption, ReplyAttr, ReplyData, ReplyEntry, Request, SessionACL,
+    MountOption, Owner, ReplyAttr, ReplyData, ReplyEntry, Request, SecurityContext, SessionACL,
 };
 
 use uo2cb_core::Caller;
@@ -192,9 +192,18 @@ impl Filesystem for Server {
         }
     }
 
-    fn symlink(&self, req: &Request, _: INodeNo, _: &OsStr, target: &Path, reply: ReplyEntry) {
+    fn symlink(
+        &self,
+        req: &Request,
+        _: INodeNo,
+        _: &OsStr,
+        target: &Path,
+        _: Owner,
+        _: &[SecurityContext<'_>],
+        reply: ReplyEntry,
+    ) {
         let resolver = self.resolver.get().expect("the resolver is set before any caller runs");
-        let caller = Caller { pid: req.pid(), uid: req.uid(), gid: req.gid() };
+        let caller = crate::type_conversion::caller(req);
         let report = resolver.resolve_for(caller, target.as_os_str().as_bytes(), &Tree);
         // The link is never created, so that every test case can use the same name.
         reply.error(Errno::EDQUOT);

@@ -8,13 +8,13 @@ use std::fs::File;
 use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 use std::{io, thread};
 
 use fuser::{
-    BsdFileFlags, FileAttr, FileHandle, FileType, Filesystem, FopenFlags, INodeNo, InitFlags, KernelConfig,
-    LockOwner, OpenFlags, ReplyAttr, ReplyData, ReplyEmpty, ReplyOpen, ReplyWrite, Request, Session,
-    SessionACL, TimeOrNow, WriteFlags,
+    FileAttr, FileHandle, FileType, Filesystem, FopenFlags, INodeNo, InitFlags, KernelConfig, LockOwner,
+    OpenFlags, ReplyAttr, ReplyData, ReplyEmpty, ReplyOpen, ReplyWrite, Request, Session, SessionACL,
+    SetAttr, WriteFlags,
 };
 use parking_lot::Mutex;
 use rustix::fs::{CWD, FallocateFlags, OFlags, fallocate};
@@ -168,6 +168,8 @@ fn reply_attr(reply: ReplyAttr, result: io::Result<FileAttr>) {
 
 impl Filesystem for FileDisk {
     fn init(&mut self, _: &Request, config: &mut KernelConfig) -> io::Result<()> {
+        // The rules for a truncated disk need the parts of a write in order.
+        config.remove_capabilities(InitFlags::FUSE_ASYNC_DIO);
         config
             .add_capabilities(InitFlags::FUSE_AUTO_INVAL_DATA)
             .map_err(|_| io::ErrorKind::Unsupported.into())
@@ -181,22 +183,14 @@ impl Filesystem for FileDisk {
         &self,
         request: &Request,
         _: INodeNo,
-        mode: Option<u32>,
-        uid: Option<u32>,
-        gid: Option<u32>,
-        size: Option<u64>,
-        _: Option<TimeOrNow>,
-        _: Option<TimeOrNow>,
-        _: Option<SystemTime>,
+        changes: SetAttr,
         handle: Option<FileHandle>,
-        _: Option<SystemTime>,
-        _: Option<SystemTime>,
-        _: Option<SystemTime>,
-        _: Option<BsdFileFlags>,
+        _: bool,
         reply: ReplyAttr,
     ) {
+        let SetAttr { mode, uid, gid, size, .. } = changes;
         let mut state = self.state.lock();
-        state.attr.perm = mode.map_or(state.attr.perm, |mode| (mode & 0o7777) as u16);
+        state.attr.perm = mode.map_or(state.attr.perm, |mode| mode.bits());
         state.attr.uid = uid.unwrap_or(state.attr.uid);
         state.attr.gid = gid.unwrap_or(state.attr.gid);
         drop(state);
@@ -216,7 +210,7 @@ impl Filesystem for FileDisk {
         }
     }
 
-    fn open(&self, request: &Request, _: INodeNo, flags: OpenFlags, reply: ReplyOpen) {
+    fn open(&self, request: &Request, _: INodeNo, flags: OpenFlags, _: bool, reply: ReplyOpen) {
         let files = match ImageFiles::open(&fd_path(&self.image), flags.0 & libc::O_ACCMODE != libc::O_RDONLY)
         {
             Ok(files) => files,
@@ -283,10 +277,10 @@ impl Filesystem for FileDisk {
         handle: FileHandle,
         offset: u64,
         length: u64,
-        mode: i32,
+        mode: fuser::FallocateFlags,
         reply: ReplyEmpty,
     ) {
-        let mode = FallocateFlags::from_bits_retain(mode as u32);
+        let mode = FallocateFlags::from_bits_retain(mode.bits() as u32);
         let result = self.with_handle(handle, |rules, image, _| {
             rules.prepare_allocation(image, mode, offset..offset.saturating_add(length))?;
             Ok(fallocate(image.file, mode, offset, length)?)

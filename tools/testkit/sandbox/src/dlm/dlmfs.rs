@@ -22,10 +22,10 @@ use std::time::{Duration, SystemTime};
 use std::{io, thread};
 
 use fuser::{
-    BsdFileFlags, Errno, FileAttr, FileHandle, FileType, Filesystem, FopenFlags, Generation, INodeNo,
-    KernelConfig, LockOwner, OpenFlags, PollEvents, PollFlags, PollNotifier, RenameFlags, ReplyAttr,
-    ReplyData, ReplyDirectory, ReplyEmpty, ReplyEntry, ReplyOpen, ReplyPoll, ReplyWrite, ReplyXattr, Request,
-    Session, SessionACL, TimeOrNow, WriteFlags,
+    Errno, FileAttr, FileHandle, FileType, Filesystem, FopenFlags, Generation, INodeNo, InitFlags,
+    KernelConfig, LockOwner, Mode as Permissions, OpenFlags, Owner, PollEvents, PollNotifier, RenameFlags,
+    ReplyAttr, ReplyData, ReplyDirectory, ReplyEmpty, ReplyEntry, ReplyOpen, ReplyPoll, ReplyWrite,
+    ReplyXattr, Request, SecurityContext, Session, SessionACL, SetAttr, TimeOrNow, WriteFlags,
 };
 use parking_lot::Mutex;
 use rustix::fs::{CWD, OFlags};
@@ -116,10 +116,10 @@ struct Inode {
 }
 
 impl Inode {
-    fn new(ino: INodeNo, kind: FileType, mode: u32, uid: u32, gid: u32) -> Self {
+    fn new(ino: INodeNo, kind: FileType, mode: Permissions, uid: u32, gid: u32) -> Self {
         let now = SystemTime::now();
         let (size, nlink) = if kind == FileType::Directory { (0, 2) } else { (LVB_BYTES as u64, 1) };
-        let plain = default_attr(ino, kind, permissions(mode));
+        let plain = default_attr(ino, kind, mode.bits());
         let attr = FileAttr { size, nlink, uid, gid, atime: now, mtime: now, ctime: now, ..plain };
         Self {
             attr,
@@ -138,10 +138,6 @@ impl Inode {
     }
 }
 
-fn permissions(mode: u32) -> u16 {
-    (mode & 0o7777) as u16
-}
-
 struct Inodes {
     all: HashMap<INodeNo, Inode>,
     /// The last assigned inode number. Numbers are never reused.
@@ -151,7 +147,7 @@ struct Inodes {
 
 impl Inodes {
     fn new(registry: Box<dyn Registry>) -> Self {
-        let root = Inode::new(INodeNo::ROOT, FileType::Directory, 0o755, 0, 0);
+        let root = Inode::new(INodeNo::ROOT, FileType::Directory, Permissions::from_bits_retain(0o755), 0, 0);
         Self { all: HashMap::from([(INodeNo::ROOT, root)]), last: INodeNo::ROOT.0, registry }
     }
 
@@ -170,11 +166,11 @@ impl Inodes {
     /// The VFS has already checked that the name is free.
     fn add(
         &mut self,
-        caller: &Request,
+        owner: Owner,
         dir: INodeNo,
         name: &OsStr,
         kind: FileType,
-        mode: u32,
+        mode: Permissions,
     ) -> Result<FileAttr, Errno> {
         let is_domain = kind == FileType::Directory;
         match (is_domain, dir == INodeNo::ROOT) {
@@ -202,12 +198,12 @@ impl Inodes {
         parent.attr.nlink += u32::from(is_domain);
 
         let inherits_group = u32::from(parent.attr.perm) & libc::S_ISGID != 0;
-        let gid = if inherits_group { parent.attr.gid } else { caller.gid() };
-        let mode = if inherits_group && is_domain { mode | libc::S_ISGID } else { mode };
+        let gid = if inherits_group { parent.attr.gid } else { owner.gid };
+        let mode = if inherits_group && is_domain { mode | Permissions::S_ISGID } else { mode };
         let inode = Inode {
             path: parent.path.join(name),
             registration,
-            ..Inode::new(ino, kind, mode, caller.uid(), gid)
+            ..Inode::new(ino, kind, mode, owner.uid, gid)
         };
         Ok(self.all.entry(ino).or_insert(inode).attr)
     }
@@ -321,6 +317,8 @@ fn reply_entry(reply: ReplyEntry, result: Result<FileAttr, Errno>) {
 
 impl Filesystem for Dlmfs {
     fn init(&mut self, _: &Request, config: &mut KernelConfig) -> io::Result<()> {
+        // An asynchronous write would fail if it is short.
+        config.remove_capabilities(InitFlags::FUSE_ASYNC_DIO);
         // Raise the limit on background requests, so that the kernel does not hold back a RELEASE. Otherwise
         // a later UNLINK could overtake the RELEASE and fail, because the lock would still be open.
         config.set_max_background(u16::MAX).map(drop).map_err(|_| io::ErrorKind::InvalidInput.into())
@@ -348,20 +346,13 @@ impl Filesystem for Dlmfs {
         &self,
         _: &Request,
         ino: INodeNo,
-        mode: Option<u32>,
-        uid: Option<u32>,
-        gid: Option<u32>,
-        _ignored_size: Option<u64>,
-        atime: Option<TimeOrNow>,
-        mtime: Option<TimeOrNow>,
-        _: Option<SystemTime>,
+        changes: SetAttr,
         _: Option<FileHandle>,
-        _: Option<SystemTime>,
-        _: Option<SystemTime>,
-        _: Option<SystemTime>,
-        _: Option<BsdFileFlags>,
+        _: bool,
         reply: ReplyAttr,
     ) {
+        // The size is ignored.
+        let SetAttr { mode, uid, gid, atime, mtime, .. } = changes;
         let mut inodes = self.0.lock();
         let attr = match inodes.get(ino) {
             Ok(inode) => &mut inode.attr,
@@ -369,7 +360,7 @@ impl Filesystem for Dlmfs {
         };
         let now = SystemTime::now();
         let time = |time| if let TimeOrNow::SpecificTime(time) = time { time } else { now };
-        attr.perm = mode.map_or(attr.perm, permissions);
+        attr.perm = mode.map_or(attr.perm, |mode| mode.bits());
         attr.uid = uid.unwrap_or(attr.uid);
         attr.gid = gid.unwrap_or(attr.gid);
         attr.atime = atime.map_or(attr.atime, time);
@@ -381,22 +372,35 @@ impl Filesystem for Dlmfs {
     /// Without `create`, the kernel calls this and then `open`. A waiting open then does not lock its directory.
     fn mknod(
         &self,
-        caller: &Request,
+        _: &Request,
         dir: INodeNo,
         name: &OsStr,
-        mode: u32,
+        kind: FileType,
+        mode: Permissions,
+        _: Permissions,
         _: u32,
-        _: u32,
+        owner: Owner,
+        _: &[SecurityContext<'_>],
         reply: ReplyEntry,
     ) {
-        if mode & libc::S_IFMT != libc::S_IFREG {
+        if kind != FileType::RegularFile {
             return reply.error(Errno::EPERM);
         }
-        reply_entry(reply, self.0.lock().add(caller, dir, name, FileType::RegularFile, mode));
+        reply_entry(reply, self.0.lock().add(owner, dir, name, kind, mode));
     }
 
-    fn mkdir(&self, caller: &Request, dir: INodeNo, name: &OsStr, mode: u32, _: u32, reply: ReplyEntry) {
-        reply_entry(reply, self.0.lock().add(caller, dir, name, FileType::Directory, mode));
+    fn mkdir(
+        &self,
+        _: &Request,
+        dir: INodeNo,
+        name: &OsStr,
+        mode: Permissions,
+        _: Permissions,
+        owner: Owner,
+        _: &[SecurityContext<'_>],
+        reply: ReplyEntry,
+    ) {
+        reply_entry(reply, self.0.lock().add(owner, dir, name, FileType::Directory, mode));
     }
 
     fn unlink(&self, _: &Request, dir: INodeNo, name: &OsStr, reply: ReplyEmpty) {
@@ -415,12 +419,13 @@ impl Filesystem for Dlmfs {
         _: INodeNo,
         _: &OsStr,
         _: RenameFlags,
+        _: Option<Owner>,
         reply: ReplyEmpty,
     ) {
         reply.error(Errno::EPERM);
     }
 
-    fn open(&self, request: &Request, ino: INodeNo, flags: OpenFlags, reply: ReplyOpen) {
+    fn open(&self, request: &Request, ino: INodeNo, flags: OpenFlags, _: bool, reply: ReplyOpen) {
         let mut inodes = self.0.lock();
         match inodes.acquire(ino, flags.0) {
             Err(Errno::EAGAIN) if flags.0 & libc::O_NONBLOCK != 0 => return reply.error(Errno::ETXTBSY),
@@ -505,9 +510,8 @@ impl Filesystem for Dlmfs {
         _: &Request,
         _: INodeNo,
         _: FileHandle,
-        _: PollNotifier,
         _: PollEvents,
-        _: PollFlags,
+        _: Option<PollNotifier>,
         reply: ReplyPoll,
     ) {
         reply.poll(PollEvents::empty());

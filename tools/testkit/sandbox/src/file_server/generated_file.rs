@@ -60,7 +60,7 @@ impl Filesystem for GeneratedFile {
         reply.attr(&TTL, &FileAttr { size, ..default_attr(ino, FileType::RegularFile, 0o444) });
     }
 
-    fn open(&self, request: &Request, _: INodeNo, _: OpenFlags, reply: ReplyOpen) {
+    fn open(&self, request: &Request, _: INodeNo, _: OpenFlags, _: bool, reply: ReplyOpen) {
         let handle = self.next.fetch_add(1, Ordering::Relaxed);
         let text = (self.generate)(request.pid());
         self.open.lock().insert(handle, text.into());
