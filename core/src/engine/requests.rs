@@ -96,8 +96,8 @@ impl Engine {
         self.reply(call.request, Err(Refusal::Interrupted));
 
         let owner = self.machines.region_method(item, Call::internal(call.now), &mut self.effects);
-        if let Some((method, _)) = owner {
-            method.cancel_removal(item);
+        if let Some((method, cx)) = owner {
+            method.cancel_removal(cx, item);
         }
     }
 

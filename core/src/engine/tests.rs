@@ -411,7 +411,7 @@ impl Method for DefersRemovalForever {
 
     fn drop_region(&mut self, _: Context<'_>, _: ItemId) {}
 
-    fn defer_removal(&mut self, _: ItemId) -> bool {
+    fn defer_removal(&mut self, _: Context<'_>, _: ItemId) -> bool {
         true
     }
 }

@@ -56,10 +56,6 @@ impl Heartbeat {
         Some(self.methods.get(self.position(name.as_bytes())?)?.as_ref())
     }
 
-    pub(crate) fn owner_mut(&mut self, region: ItemId) -> Option<(&mut dyn Method, &mut Layer)> {
-        self.by_name_mut(self.layer.by_id(region)?.method)
-    }
-
     pub(crate) fn by_name_mut(&mut self, name: &str) -> Option<(&mut dyn Method, &mut Layer)> {
         let index = self.position(name.as_bytes())?;
         Some((self.methods.get_mut(index)?.as_mut(), &mut self.layer))

@@ -407,7 +407,7 @@ impl Tree {
         }
         self.check_detach(dir)?;
 
-        if dir.stores > 0 || subsystem.defer_removal(item) {
+        if dir.stores > 0 || subsystem.defer_removal(&self.context(call), item) {
             self.items.dir_mut(item)?.dropping = true;
             return Ok(Outcome::Removing(item));
         }

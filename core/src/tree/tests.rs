@@ -31,7 +31,7 @@ impl Subsystem for Permissive {
         Ok(NewDirectory::plain(&GROUP))
     }
 
-    fn defer_removal(&mut self, _: ItemId) -> bool {
+    fn defer_removal(&mut self, _: &Context<'_>, _: ItemId) -> bool {
         true
     }
 

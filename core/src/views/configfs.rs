@@ -74,8 +74,9 @@ impl Subsystem for EngineSubsystem<'_> {
         }
     }
 
-    fn defer_removal(&mut self, item: ItemId) -> bool {
-        self.machines.heartbeat.owner_mut(item).is_some_and(|(method, _)| method.defer_removal(item))
+    fn defer_removal(&mut self, cx: &Context<'_>, item: ItemId) -> bool {
+        let owner = self.machines.region_method(item, cx.call, self.effects);
+        owner.is_some_and(|(method, method_cx)| method.defer_removal(method_cx, item))
     }
 
     fn drop_item(&mut self, cx: &Context<'_>, item: ItemId) {

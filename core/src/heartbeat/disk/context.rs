@@ -59,6 +59,10 @@ impl RegionSet {
         self.0 & 1u32.checked_shl(num).unwrap_or(0) != 0
     }
 
+    fn without(self, other: Self) -> Self {
+        Self(self.0 & !other.0)
+    }
+
     pub(super) fn len(self) -> u32 {
         self.0.count_ones()
     }
@@ -74,7 +78,7 @@ impl core::fmt::Display for RegionSet {
     }
 }
 
-/// The region bitmaps that debugfs shows.
+/// The region bitmaps. debugfs shows the first three.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(crate) struct RegionSets {
     /// Regions that are steady.
@@ -84,6 +88,8 @@ pub(crate) struct RegionSets {
     pub quorum: RegionSet,
     /// Quorum regions whose write timeout has expired.
     pub failed: RegionSet,
+    /// Regions whose rmdir waits for a heartbeat cycle.
+    pub removing: RegionSet,
 }
 
 impl RegionSets {
@@ -97,6 +103,7 @@ impl RegionSets {
         self.live.remove(num);
         self.quorum.remove(num);
         self.failed.remove(num);
+        self.removing.remove(num);
     }
 }
 
@@ -149,11 +156,19 @@ impl SharedState {
 
     /// Whether the regions must be pinned for consumers. No pins are needed with more than `PIN_CUT_OFF`
     /// quorum regions, because enough regions remain if one is removed.
+    ///
+    /// A region whose rmdir is pending does not count. Otherwise concurrent rmdir calls could remove all regions.
     pub(super) fn should_pin(&self) -> bool {
-        self.consumers > 0 && self.sets.quorum.len() <= PIN_CUT_OFF
+        self.consumers > 0 && self.sets.quorum.without(self.sets.removing).len() <= PIN_CUT_OFF
     }
 
-    pub(super) fn unpin_all(&mut self, cx: &mut Context<'_>) {
+    /// Unpins all regions, unless the consumers need them pinned. Call this when a consumer has left, and when a
+    /// quorum region has been added.
+    pub(super) fn unpin_unless_needed(&mut self, cx: &mut Context<'_>) {
+        if self.should_pin() {
+            return;
+        }
+
         for region in self.pinned.drain(..) {
             cx.unpin(region);
         }

@@ -318,10 +318,7 @@ impl DiskRegion {
 
         cx.shared.sets.quorum.insert(self.num);
         self.log(DiskNote::QuorumDevice, cx);
-
-        if !cx.shared.should_pin() {
-            cx.shared.unpin_all(&mut cx.engine);
-        }
+        cx.shared.unpin_unless_needed(&mut cx.engine);
     }
 
     /// Whether `request` is the pending write to `dev` that is starting this region.

@@ -6,10 +6,6 @@ fn sets(sim: &mut Sim) -> [String; 4] {
     ["live_regions", "quorum_regions", "failed_regions", "livenodes"].map(|file| sim.debugfs(file))
 }
 
-fn pinned(sim: &mut Sim, regions: &str) -> String {
-    regions.chars().map(|region| sim.debugfs(&alloc::format!("{region}/pinned")).remove(0)).collect()
-}
-
 #[test]
 fn region_sets_track_each_phase() {
     let mut sim = Sim::global("AB");
@@ -74,23 +70,23 @@ fn clearing_local_node_empties_region_sets() {
 #[test]
 fn a_consumer_pins_every_region_up_to_three_quorum_regions() {
     let mut sim = Sim::quorum("ABE");
-    assert_eq!(pinned(&mut sim, "ABE"), "000");
+    assert_eq!(sim.pinned("ABE"), "000");
     sim.harness.subscribe(Registration::of(1, "B")).unwrap();
     sim.harness.subscribe(Registration::of(2, "B")).unwrap();
-    assert_eq!(pinned(&mut sim, "ABE"), "111");
+    assert_eq!(sim.pinned("ABE"), "111");
     assert_eq!(sim.harness.rmdir("cluster/c/heartbeat/A"), Err(Refusal::Pinned));
     // A fourth quorum region exceeds `PIN_CUT_OFF`, so all regions are unpinned.
     sim.add_region('H');
     sim.steady('H');
     sim.wait(4000);
-    assert_eq!(pinned(&mut sim, "ABEH"), "0000");
+    assert_eq!(sim.pinned("ABEH"), "0000");
     sim.remove('A');
-    assert_eq!(pinned(&mut sim, "BEH"), "111");
+    assert_eq!(sim.pinned("BEH"), "111");
     assert_eq!(sim.harness.rmdir("cluster/c/heartbeat/E"), Err(Refusal::Pinned));
     sim.harness.unsubscribe(1);
-    assert_eq!(pinned(&mut sim, "BEH"), "111");
+    assert_eq!(sim.pinned("BEH"), "111");
     sim.harness.unsubscribe(2);
-    assert_eq!(pinned(&mut sim, "BEH"), "000");
+    assert_eq!(sim.pinned("BEH"), "000");
     sim.remove('E');
 }
 
@@ -101,9 +97,9 @@ fn unsubscribe_unpins_after_region_was_removed() {
     let mut sim = Sim::quorum("ABEH");
     sim.harness.subscribe(Registration::of(1, "A")).unwrap();
     sim.remove('A');
-    assert_eq!(pinned(&mut sim, "BEH"), "111");
+    assert_eq!(sim.pinned("BEH"), "111");
     sim.harness.unsubscribe(1);
-    assert_eq!(pinned(&mut sim, "BEH"), "000");
+    assert_eq!(sim.pinned("BEH"), "000");
 }
 
 #[test]
@@ -115,7 +111,7 @@ fn pin_applies_after_pending_rmdir_is_canceled() {
     sim.harness.subscribe(Registration::of(1, "A")).unwrap();
     sim.harness.input(Input::Cancel(rmdir));
     assert_eq!(sim.until_done(start).1, Ok(()));
-    assert_eq!(pinned(&mut sim, "AB"), "11");
+    assert_eq!(sim.pinned("AB"), "11");
     assert_eq!(sim.harness.rmdir("cluster/c/heartbeat/B"), Err(Refusal::Pinned));
 }
 
@@ -129,9 +125,9 @@ fn later_regions_are_pinned_only_when_a_quorum_region_is_removed() {
     sim.add_region('E');
     sim.add_region('H');
     sim.harness.subscribe(Registration::of(2, "A")).unwrap();
-    assert_eq!(pinned(&mut sim, "ABEH"), "1100");
+    assert_eq!(sim.pinned("ABEH"), "1100");
     sim.harness.rmdir("cluster/c/heartbeat/E").unwrap();
-    assert_eq!(pinned(&mut sim, "ABH"), "110");
+    assert_eq!(sim.pinned("ABH"), "110");
 }
 
 #[test]

@@ -18,6 +18,7 @@ mod fencing;
 mod global;
 mod multi_region;
 mod network;
+mod pins;
 mod start_duration;
 mod starting;
 mod status;
@@ -105,7 +106,10 @@ impl Sim {
     }
 
     fn with_nodes(local: &str, nodes: &[u8]) -> Self {
-        let mut harness = Harness::disk();
+        Self::with_harness(Harness::disk(), local, nodes)
+    }
+
+    fn with_harness(mut harness: Harness, local: &str, nodes: &[u8]) -> Self {
         nodes.iter().for_each(|num| harness.node(*num));
         harness.local(local);
         let info = DiskInfo {
@@ -324,6 +328,11 @@ impl Sim {
     /// Reads a file below o2hb in debugfs.
     fn debugfs(&mut self, file: &str) -> String {
         self.harness.read_in(View::Debugfs, &alloc::format!("o2hb/{file}"))
+    }
+
+    /// The debugfs file `pinned` of each of these regions, as one digit each.
+    fn pinned(&mut self, regions: &str) -> String {
+        regions.chars().map(|region| self.debugfs(&alloc::format!("{region}/pinned")).remove(0)).collect()
     }
 
     fn beats(&self) -> HeartbeatState {
