@@ -71,9 +71,9 @@ impl Heartbeat {
         self.methods.iter().map(Box::as_ref)
     }
 
-    /// The built-in disk method. Use this only for global heartbeat, which is a mode of that method.
+    /// The built-in disk method, if it is active. Use this only for global heartbeat, which is a mode of that method.
     pub(crate) fn disk(&self) -> Option<&Disk> {
-        self.methods().find_map(|method| method.as_any().downcast_ref())
+        self.active()?.as_any().downcast_ref()
     }
 
     /// Handles a write to `heartbeat_mode`.

@@ -122,6 +122,24 @@ fn a_reset_forgets_the_consumers() {
     assert_eq!(sim.pinned("A"), "1");
 }
 
+/// `mode` keeps its value when the cluster is removed, but belongs only to the disk method.
+#[test]
+fn an_earlier_global_mode_does_not_apply_to_the_user_method() {
+    let mut harness = Harness::disk();
+    harness.write(MODE, "global").unwrap();
+    harness.rmdir("cluster/c").unwrap();
+    harness.write("cluster/heartbeat_mode", "user").unwrap();
+    harness.mkdir("cluster/c").unwrap();
+    harness.node(0);
+    harness.local("n0");
+    harness.mkdir(REGION).unwrap();
+
+    harness.subscribe(Registration::of(1, "R")).unwrap();
+
+    assert_eq!(harness.read_in(View::Debugfs, "o2hb/R/pinned"), "1\n");
+    assert!(!harness.engine.has_global_heartbeat());
+}
+
 /// The reference model in `tests/model` starts no region, so it never has a quorum region.
 #[test]
 fn random_changes_never_leave_a_consumer_without_regions() {
