@@ -25,7 +25,7 @@ use crate::nodeman::NodeManager;
 pub struct Context<'a> {
     /// The time and caller of the call, and the request id for a deferred reply.
     pub call: Call,
-    /// The generic layer, with the regions of all methods and their live nodes.
+    /// The regions and their live nodes. Only [`node_up`](Self::node_up) and [`node_down`](Self::node_down) change them.
     pub layer: &'a mut Layer,
     /// The configured nodes.
     pub nodes: &'a NodeManager,
@@ -69,12 +69,12 @@ impl Context<'_> {
 impl Context<'_> {
     /// Makes rmdir of a region or node fail with EBUSY until the matching [`unpin`](Self::unpin)
     /// (`o2nm_depend_item`).
-    pub fn pin(&mut self, item: ItemId) {
+    pub(super) fn pin(&mut self, item: ItemId) {
         self.effects.push(Effect::Pin(item));
     }
 
     /// Removes one pin (`o2nm_undepend_item`).
-    pub fn unpin(&mut self, item: ItemId) {
+    pub(super) fn unpin(&mut self, item: ItemId) {
         self.effects.push(Effect::Unpin(item));
     }
 

@@ -13,11 +13,17 @@ use crate::fence::FenceDeadlines;
 use crate::ids::ItemId;
 use crate::time::Instant;
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct Heartbeat {
     methods: Vec<Box<dyn Method>>,
     active: usize,
     pub(crate) layer: Layer,
+}
+
+impl Default for Heartbeat {
+    fn default() -> Self {
+        Self { methods: Vec::new(), active: 0, layer: Layer::new() }
+    }
 }
 
 impl Heartbeat {

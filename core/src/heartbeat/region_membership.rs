@@ -28,7 +28,7 @@ pub struct Region {
 
 impl Region {
     /// A region in which no node is up yet.
-    pub fn new(id: ItemId, name: Name, method: &'static str, event_scope: EventScope) -> Self {
+    pub(super) fn new(id: ItemId, name: Name, method: &'static str, event_scope: EventScope) -> Self {
         Self { id, name, method, event_scope, up: UpNodes::default() }
     }
 
@@ -102,7 +102,16 @@ impl UpNodes {
 }
 
 /// The regions of all methods, and the nodes that are up in any of them.
-#[derive(Debug, Default)]
+///
+/// A method can only read the layer, because each change must cause an event. So no public function changes a layer or
+/// creates one that could replace it:
+///
+/// ```compile_fail,E0277
+/// fn forget_all_nodes(cx: uo2cb_core::heartbeat::Context<'_>) {
+///     std::mem::take(cx.layer);
+/// }
+/// ```
+#[derive(Debug)]
 pub struct Layer {
     regions: BTreeMap<ItemId, Region>,
     names: BTreeMap<Name, ItemId>,
@@ -110,6 +119,10 @@ pub struct Layer {
 }
 
 impl Layer {
+    pub(super) fn new() -> Self {
+        Self { regions: BTreeMap::new(), names: BTreeMap::new(), live: UpNodes::default() }
+    }
+
     /// All regions, oldest first.
     pub fn regions(&self) -> impl Iterator<Item = &Region> {
         self.regions.values()
@@ -256,7 +269,7 @@ mod tests {
 
     #[test]
     fn first_join_and_last_leave_change_overall_state() {
-        let mut layer = Layer::default();
+        let mut layer = Layer::new();
         for (id, scope) in [(1, EventScope::Nodes), (2, EventScope::Regions)] {
             let region = Region::new(ItemId(id), name(&alloc::format!("R{id}")), "any", scope);
             layer.insert(region);
@@ -289,7 +302,7 @@ mod tests {
 
     #[test]
     fn removing_a_region_drops_its_members() {
-        let mut layer = Layer::default();
+        let mut layer = Layer::new();
         layer.insert(Region::new(ItemId(1), name("R"), "any", EventScope::Nodes));
         let node = NodeName { num: NodeNum::new(0).unwrap(), name: name("n0") };
         layer.join(ItemId(1), node, Cause::Beats, Duration::ZERO);
