@@ -24,7 +24,7 @@ pub(crate) enum Effect {
     /// A write to a configfs attribute has completed. Its store method had returned
     /// [`Stored::Later`](crate::tree::Stored::Later).
     EndStore { request: RequestId, result: Result<(), Refusal> },
-    /// Resume the [deferred](crate::heartbeat::Method::defer_removal) removal of this region, because its
+    /// Resume the [deferred](crate::heartbeat::Disk::defer_removal) removal of this region, because its
     /// heartbeat cycle has finished.
     ResumeRemoval(ItemId),
     /// The reply to this rmdir must wait for [`Effect::CompleteRmdir`], because the region is still writing its

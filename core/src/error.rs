@@ -140,8 +140,6 @@ refusals! {
     // Clusters and nodes
     /// mkdir of a second cluster (`o2nm_cluster_group_make_group`).
     SecondCluster: ENOSPC, "there can be only one cluster";
-    /// mkdir of a cluster while no heartbeat method is registered.
-    NoMethod: ENOMEM, "no heartbeat mode is active";
     /// A timeout of zero.
     TimeoutZero: EINVAL, "a timeout must be between 1 and 4294967294 milliseconds";
     /// A timeout out of range.

@@ -5,8 +5,8 @@ use core::time::Duration;
 use crate::call_context::Call;
 use crate::effect::Effects;
 use crate::error::Refusal;
-use crate::heartbeat::{Context, Heartbeat, Method};
-use crate::ids::{ItemId, NodeNum};
+use crate::heartbeat::{Context, Disk, Heartbeat, Method};
+use crate::ids::NodeNum;
 use crate::log_record::Note;
 use crate::logmask::LogMask;
 use crate::net::{self, Net, Timing};
@@ -14,7 +14,7 @@ use crate::nodeman::NodeManager;
 use crate::quorum::{NodeChange, QuorumAdapter};
 use crate::time::Instant;
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct StateMachines {
     pub(crate) nodes: NodeManager,
     pub(crate) heartbeat: Heartbeat,
@@ -24,33 +24,34 @@ pub(crate) struct StateMachines {
 }
 
 impl StateMachines {
+    pub(crate) fn new(nodes: NodeManager, heartbeat: Heartbeat) -> Self {
+        Self {
+            nodes,
+            heartbeat,
+            quorum: QuorumAdapter::default(),
+            net: Net::default(),
+            logmask: LogMask::default(),
+        }
+    }
+
+    /// The active heartbeat method, and the context for calling it.
     pub(crate) fn active_method<'a>(
         &'a mut self,
         call: Call,
         effects: &'a mut Effects,
-    ) -> Result<(&'a mut dyn Method, Context<'a>), Refusal> {
-        let name = self.heartbeat.active_name().ok_or(Refusal::NoMethod)?;
-        self.method_by_name(name, call, effects).ok_or(Refusal::NoMethod)
+    ) -> (&'a mut dyn Method, Context<'a>) {
+        let (method, layer) = self.heartbeat.active_mut();
+        (method, Context { call, layer, nodes: &self.nodes, effects })
     }
 
-    /// The heartbeat method that created `region`, and the context for calling it.
-    pub(crate) fn region_method<'a>(
+    /// The disk method, and the context for calling it. It can still be stopping regions while it is not active.
+    pub(crate) fn disk<'a>(
         &'a mut self,
-        region: ItemId,
         call: Call,
         effects: &'a mut Effects,
-    ) -> Option<(&'a mut dyn Method, Context<'a>)> {
-        self.method_by_name(self.heartbeat.layer.by_id(region)?.method, call, effects)
-    }
-
-    pub(crate) fn method_by_name<'a>(
-        &'a mut self,
-        name: &str,
-        call: Call,
-        effects: &'a mut Effects,
-    ) -> Option<(&'a mut dyn Method, Context<'a>)> {
-        let (method, layer) = self.heartbeat.by_name_mut(name)?;
-        Some((method, Context { call, layer, nodes: &self.nodes, effects }))
+    ) -> (&'a mut Disk, Context<'a>) {
+        let Heartbeat { disk, layer, .. } = &mut self.heartbeat;
+        (disk, Context { call, layer, nodes: &self.nodes, effects })
     }
 
     pub(crate) fn for_each_method(
@@ -64,9 +65,8 @@ impl StateMachines {
     }
 
     fn timing(&self) -> Timing {
-        let (Some(cluster), Some(method)) = (self.nodes.cluster(), self.heartbeat.active()) else {
-            return Timing::default();
-        };
+        let Some(cluster) = self.nodes.cluster() else { return Timing::default() };
+        let method = self.heartbeat.active();
 
         let ms = |ms: u32| Duration::from_millis(ms.into());
         Timing {

@@ -6,7 +6,6 @@ use core::time::Duration;
 use crate::consumer_registry::Consumers;
 use crate::entry_name::Name;
 use crate::fence::FenceMethod;
-use crate::heartbeat::Method;
 use crate::ids::{ItemId, NodeNum, NodeSet};
 use crate::messages::disk_status::{BeatCount, DiskPhase, DiskStatus, StoppingStatus};
 use crate::messages::node_event::NodeName;
@@ -43,10 +42,10 @@ impl Status {
         let heartbeat = &machines.heartbeat;
 
         Self {
-            method: heartbeat.active_name(),
+            method: Some(heartbeat.active().name()),
             methods: heartbeat.available().collect(),
             regions: Vec::new(),
-            stopping: heartbeat.methods().flat_map(Method::stopping_regions).collect(),
+            stopping: heartbeat.disk.stopping_regions(),
             consumers: consumers.delivery.callbacks().len(),
             listens: machines.net.is_listening(),
             peers: machines.net.status().collect(),
@@ -63,9 +62,11 @@ pub(crate) fn regions_after<'a>(
     after: Option<ItemId>,
 ) -> impl Iterator<Item = RegionStatus> + 'a {
     let configured = machines.nodes.cluster().map(|cluster| *cluster.numbers()).unwrap_or_default();
-    machines.heartbeat.layer.regions_after(after).map(move |region| {
-        let method = machines.heartbeat.owner(region.id);
-        let mut disk_status = method.and_then(|method| method.disk_status(region.id));
+    let heartbeat = &machines.heartbeat;
+    let method = heartbeat.active();
+
+    heartbeat.layer.regions_after(after).map(move |region| {
+        let mut disk_status = heartbeat.disk.disk_status(region.id);
         if let Some(status) = &mut disk_status {
             // `unconfigured` lists the unconfigured nodes that the last heartbeat cycle found. Remove the nodes
             // that have been configured or have come up since then.
@@ -77,12 +78,12 @@ pub(crate) fn regions_after<'a>(
         RegionStatus {
             id: region.id,
             name: region.name.clone(),
-            method: region.method,
+            method: method.name(),
             holds: consumers.region_holders(region.id),
             pins: tree.dependents(region.id),
-            phase: method.and_then(|method| method.disk_phase(region.id)),
+            phase: heartbeat.disk.disk_phase(region.id),
             disk: disk_status,
-            beat_count: method.map(|method| method.beat_count(region.id)).unwrap_or_default(),
+            beat_count: method.beat_count(region.id),
             up: region.members().collect(),
             unconfigured: region.up().iter().filter(|num| !configured.contains(*num)).collect(),
         }

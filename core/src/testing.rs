@@ -4,7 +4,7 @@ use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use crate::heartbeat::{Edge, Event, mainline_methods, methods};
+use crate::heartbeat::{Edge, Event};
 use crate::tree::{Answer, Forbidden, Object, Op, SetAttr};
 use crate::{
     Action, Caller, Config, ConsumerId, Engine, Errno, Input, Instant, ItemId, Name, NodeNum, Note, Now,
@@ -46,9 +46,8 @@ impl Harness {
 
     pub(crate) fn with(config: &Config) -> Self {
         let now = Now { mono: Instant::default(), unix: WALL_CLOCK_START };
-        let methods = if config.mainline { mainline_methods() } else { methods() };
         Self {
-            engine: Engine::new(config, methods, now),
+            engine: Engine::new(config, Vec::new(), now),
             mono: Duration::ZERO,
             wall: |mono| WALL_CLOCK_START + mono,
             log: Vec::new(),
@@ -94,7 +93,11 @@ impl Harness {
     pub(crate) fn reset(&mut self) {
         self.engine.begin_reset(self.now());
         self.drain();
-        self.engine.finish_reset(&Config::default(), methods(), self.now());
+        self.finish_reset();
+    }
+
+    pub(crate) fn finish_reset(&mut self) {
+        self.engine.finish_reset(&Config::default(), self.now());
         self.drain();
     }
 

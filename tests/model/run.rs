@@ -54,7 +54,7 @@ impl Run {
     fn new() -> Self {
         let now = Now { mono: Instant::at(Duration::ZERO), unix: WALL_CLOCK_START };
         let mut run = Self {
-            engine: Engine::new(&Config::default(), uo2cb_core::heartbeat::methods(), now),
+            engine: Engine::new(&Config::default(), Vec::new(), now),
             model: Reference::new(),
             ids: Ids::default(),
             mono: Duration::ZERO,

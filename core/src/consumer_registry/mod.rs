@@ -32,9 +32,8 @@ pub(crate) struct Consumers {
 #[derive(Clone, Copy, Debug)]
 struct Hold {
     region: ItemId,
-    /// The name of the region's heartbeat method, which is called when the consumer unsubscribes. The name
-    /// cannot be looked up then, because in global mode the region may already have been removed.
-    method: &'static str,
+    /// With global heartbeat, the disk method decides which regions to pin. Otherwise the hold pins `region`.
+    is_global: bool,
     local: ItemId,
 }
 
@@ -66,8 +65,7 @@ impl Consumers {
         Ok(machines.heartbeat.layer.initial_node_map(region))
     }
 
-    /// Pins the local node for a consumer that subscribes to the region `name`. The region's heartbeat method
-    /// decides which regions to pin.
+    /// Pins the local node and the regions for a consumer that subscribes to the region `name`.
     fn hold(
         &mut self,
         consumer: ConsumerId,
@@ -80,20 +78,21 @@ impl Consumers {
         let region = machines.heartbeat.layer.by_name(name).ok_or(Refusal::NoSuchRegion)?.id;
         let local = machines.nodes.local_node().ok_or(Refusal::NoLocalNode)?.id;
 
-        // The region is pinned only briefly here, to check that it can be pinned. The heartbeat method takes
-        // the lasting region pins below.
+        // The region is pinned only briefly here, to check that it can be pinned.
         tree.depend(region)?;
         let pinned = tree.depend(local);
         tree.undepend(region);
         pinned?;
 
-        let mut method_name = "";
-        if let Some((method, cx)) = machines.region_method(region, Call::internal(now), effects) {
-            method.hold(cx, region);
-            method_name = method.name();
+        let is_global = machines.heartbeat.is_global();
+        if is_global {
+            let (disk, cx) = machines.disk(Call::internal(now), effects);
+            disk.hold(cx);
+        } else {
+            effects.push(Effect::Pin(region));
         }
 
-        self.holds.insert(consumer, Hold { region, method: method_name, local });
+        self.holds.insert(consumer, Hold { region, is_global, local });
         *self.holder_counts.entry(region).or_default() += 1;
         Ok(region)
     }
@@ -106,7 +105,7 @@ impl Consumers {
         now: Now,
     ) {
         self.delivery.unregister(consumer);
-        let Some(Hold { region, method, local }) = self.holds.remove(&consumer) else { return };
+        let Some(Hold { region, is_global, local }) = self.holds.remove(&consumer) else { return };
 
         effects.push(Effect::Unpin(local));
         if let Entry::Occupied(mut count) = self.holder_counts.entry(region) {
@@ -116,8 +115,11 @@ impl Consumers {
             }
         }
 
-        if let Some((method, cx)) = machines.method_by_name(method, Call::internal(now), effects) {
-            method.release(cx, region);
+        if is_global {
+            let (disk, cx) = machines.disk(Call::internal(now), effects);
+            disk.release(cx);
+        } else {
+            effects.push(Effect::Unpin(region));
         }
     }
 

@@ -1,13 +1,15 @@
 //! Tests of per-region event delivery and of consumer log records. `tests/model` checks which consumers
 //! receive an event, in which order, and which calls wait for the delivery.
 
+use alloc::vec::Vec;
 use core::time::Duration;
 
 use super::{Callback, Consumers, Delivery, Hold, Scope, Step};
 use crate::effect::Effects;
 use crate::heartbeat::Edge::Up;
-use crate::heartbeat::{Cause, EventScope, NodeEdge, NodeName, RegionName};
+use crate::heartbeat::{Cause, EventScope, Heartbeat, NodeEdge, NodeName, RegionName};
 use crate::ids::ConsumerId;
+use crate::nodeman::NodeManager;
 use crate::state_machines::StateMachines;
 use crate::testing::{Harness, REGION, Registration, at_ms, name, node, up};
 use crate::time::Instant;
@@ -161,13 +163,13 @@ fn consumer_gets_one_grace_period_after_this_process_stalls() {
 /// Item ids are never reused, so a leftover entry for each region would be a memory leak.
 #[test]
 fn region_is_forgotten_when_its_last_holder_unsubscribes() {
-    let hold = Hold { region: ItemId(9), method: "user", local: ItemId(5) };
+    let hold = Hold { region: ItemId(9), is_global: false, local: ItemId(5) };
     let mut consumers = Consumers {
         holds: [(ConsumerId(1), hold), (ConsumerId(2), hold)].into(),
         holder_counts: [(hold.region, 2)].into(),
         ..Consumers::default()
     };
-    let mut machines = StateMachines::default();
+    let mut machines = StateMachines::new(NodeManager::default(), Heartbeat::new(false, Vec::new()));
     let mut effects = Effects::default();
 
     consumers.unsubscribe(ConsumerId(1), &mut machines, &mut effects, Now::default());

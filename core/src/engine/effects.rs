@@ -6,7 +6,6 @@
 use alloc::collections::VecDeque;
 
 use super::{Engine, Lifecycle};
-use crate::call_context::Call;
 use crate::driver_interface::Action;
 use crate::effect::Effect;
 use crate::fence::FenceReason;
@@ -113,10 +112,8 @@ impl Engine {
                 self.machines.with_net(now.mono, &mut self.effects, |net, cx| net.send(&request, cx));
             }
             Effect::Answered { user: Handler::Region(region), node, kind, result } => {
-                let owner = self.machines.region_method(region, Call::internal(now), &mut self.effects);
-                if let Some((method, cx)) = owner {
-                    method.handle_reply(cx, region, kind.message, node, result);
-                }
+                let (disk, cx) = self.disk(now);
+                disk.handle_reply(cx, region, kind.message, node, result);
             }
             Effect::RegisterHandler(kind, max_len, handler) => {
                 self.machines.net.register(kind, max_len, handler);
@@ -169,11 +166,8 @@ impl Engine {
         let Incoming { from, kind, ref payload, .. } = *request;
         let Handler::Region(region) = request.user;
 
-        let owner = self.machines.region_method(region, Call::internal(now), &mut self.effects);
-        let status = match owner {
-            Some((method, cx)) => method.handle_message(cx, region, kind.message, from, payload),
-            None => 0,
-        };
+        let (disk, cx) = self.disk(now);
+        let status = disk.handle_message(cx, region, kind.message, from, payload);
 
         self.machines
             .with_net(now.mono, &mut self.effects, |net, cx| net.send_reply(request, Ok(status), cx));

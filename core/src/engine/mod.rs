@@ -29,8 +29,7 @@ use crate::driver_interface::{Action, Input};
 use crate::effect::{Effect, Effects};
 use crate::error::Refusal;
 use crate::fence::HeartbeatState;
-use crate::heartbeat::disk::{DiskRequest, DiskResult};
-use crate::heartbeat::{Context, Disk, Method};
+use crate::heartbeat::{Context, Disk, Heartbeat, Method};
 use crate::ids::{ConsumerId, ItemId, NodeSet, View};
 use crate::kernel_version::Release;
 use crate::log_record::Note;
@@ -47,8 +46,7 @@ use crate::views::Views;
 pub struct Config {
     /// The initial owner of all files and directories.
     pub owner: Owner,
-    /// Expose only the files that mainline kernels have. These kernels offer no choice of heartbeat method,
-    /// so use this together with [`mainline_methods`](crate::heartbeat::mainline_methods).
+    /// Expose only the files that mainline kernels have, and omit the user heartbeat.
     pub mainline: bool,
     /// Whether to also log the events and records that are sent to watchers. This option is intended for
     /// machine-readable logs. A subject that `logmask` denies is still not logged.
@@ -94,14 +92,12 @@ pub struct Engine {
 }
 
 impl Engine {
-    /// Creates an engine without a cluster. The first entry of `methods` becomes the active heartbeat method
-    /// (see [`methods`](crate::heartbeat::methods)).
-    pub fn new(config: &Config, methods: Vec<Box<dyn Method>>, now: Now) -> Self {
+    /// Creates an engine without a cluster, in which the disk heartbeat is active. `custom_methods` are registered
+    /// after the [built-in ones](crate::heartbeat::built_in_methods).
+    pub fn new(config: &Config, custom_methods: Vec<Box<dyn Method>>, now: Now) -> Self {
         let kernel = config.kernel_version.behavior();
-        let mut machines = StateMachines { nodes: NodeManager::new(kernel), ..StateMachines::default() };
-        for method in methods {
-            machines.heartbeat.register(method);
-        }
+        let heartbeat = Heartbeat::new(config.mainline, custom_methods);
+        let machines = StateMachines::new(NodeManager::new(kernel), heartbeat);
 
         Self {
             next_timer: machines.heartbeat.next_timeout(),
@@ -139,7 +135,10 @@ impl Engine {
             }
             Input::Cancel(request) => self.cancel_request(now, request),
             Input::Listening { request, result } => self.handle_listen_result(now, request, result),
-            Input::Disk(region, result) => self.dispatch_disk_result(now, region, result),
+            Input::Disk(region, result) => {
+                let (disk, cx) = self.disk(now);
+                disk.handle_disk_result(cx, region, result);
+            }
             Input::Net(event) => {
                 self.machines.with_net(now.mono, &mut self.effects, |net, cx| net.handle(event, cx));
             }
@@ -220,7 +219,7 @@ impl Engine {
 
     /// Whether the cluster's `heartbeat/mode` is `global`.
     pub fn has_global_heartbeat(&self) -> bool {
-        self.machines.heartbeat.disk().is_some_and(Disk::is_global)
+        self.machines.heartbeat.is_global()
     }
 
     /// Returns the local node's cluster, name and number, where configured, and the fence method.
@@ -285,24 +284,9 @@ impl Engine {
         self.machines.for_each_method(Call::internal(now), &mut self.effects, f);
     }
 
-    /// Passes the result of a disk request to the method that owns the region.
-    fn dispatch_disk_result(&mut self, now: Now, region: ItemId, result: DiskResult<'_>) {
-        let call = Call::internal(now);
-        if let Some((method, cx)) = self.machines.region_method(region, call, &mut self.effects) {
-            method.handle_disk_result(cx, region, result);
-            return;
-        }
-
-        // The region has been removed, but its method may still be writing a final block.
-        match result {
-            DiskResult::Opened(Ok(_)) => self.effects.push_action(Action::Disk(region, DiskRequest::Close)),
-            DiskResult::Opened(Err(_)) => {}
-            DiskResult::Done(op, result) => {
-                self.for_each_method(now, |method, cx| {
-                    method.handle_disk_result(cx, region, DiskResult::Done(op, result));
-                });
-            }
-        }
+    /// The disk method, with a context that has no caller.
+    fn disk(&mut self, now: Now) -> (&mut Disk, Context<'_>) {
+        self.machines.disk(Call::internal(now), &mut self.effects)
     }
 
     /// Executes the remaining effects, delivers as many events as possible, and sends the deferred replies
@@ -312,7 +296,7 @@ impl Engine {
         self.deliver_events(now);
         self.pending.send_ready_replies(self.consumers.delivery.first_undelivered(), &mut self.actions);
 
-        if self.lifecycle == Lifecycle::Stopping && !self.machines.heartbeat.is_stopping() {
+        if self.lifecycle == Lifecycle::Stopping && !self.machines.heartbeat.disk.is_stopping() {
             self.lifecycle = Lifecycle::Stopped;
             self.actions.push_back(Action::Stopped);
         }

@@ -95,10 +95,8 @@ impl Engine {
         }
         self.reply(call.request, Err(Refusal::Interrupted));
 
-        let owner = self.machines.region_method(item, Call::internal(call.now), &mut self.effects);
-        if let Some((method, cx)) = owner {
-            method.cancel_removal(cx, item);
-        }
+        let (disk, cx) = self.disk(call.now);
+        disk.cancel_removal(cx, item);
     }
 
     /// Completes the write to `local`, and starts o2net and quorum if the socket is bound.

@@ -3,14 +3,12 @@
 //! A reset is a shutdown, followed by a return to the state of a new engine. Only the trees are
 //! kept and emptied, because mounts still refer to their items and an item ID must never be reused.
 
-use alloc::boxed::Box;
 use alloc::vec::Vec;
 use core::mem;
 
 use super::{Config, Engine, Lifecycle};
 use crate::driver_interface::Action;
 use crate::error::Refusal;
-use crate::heartbeat::Method;
 use crate::time::Now;
 
 impl Engine {
@@ -19,20 +17,22 @@ impl Engine {
     pub fn begin_reset(&mut self, now: Now) {
         self.run_due_timers(now);
         if self.lifecycle == Lifecycle::Running {
-            self.for_each_method(now, |method, cx| method.begin_reset(cx));
+            let (disk, cx) = self.disk(now);
+            disk.begin_reset(cx);
             self.shut_down(now);
         }
         self.finish_input(now);
     }
 
-    /// Makes this engine equal to `Engine::new(config, methods, now)`. Devices whose final block has not been
-    /// written yet are closed. A node that has fenced itself stays fenced.
-    pub fn finish_reset(&mut self, config: &Config, methods: Vec<Box<dyn Method>>, now: Now) {
+    /// Makes this engine equal to a new one without custom methods. Devices whose final block has not been written
+    /// yet are closed. A node that has fenced itself stays fenced.
+    pub fn finish_reset(&mut self, config: &Config, now: Now) {
         if self.lifecycle == Lifecycle::Fenced {
             return;
         }
 
-        self.for_each_method(now, |method, cx| method.finish_reset(cx));
+        let (disk, cx) = self.disk(now);
+        disk.finish_reset(cx);
         self.effects.push_action(Action::StopListening);
         self.run_effects(now, None);
         self.flush_replies();
@@ -40,7 +40,7 @@ impl Engine {
             self.actions.push_back(Action::Reply { request, result: Err(Refusal::ShuttingDown) });
         }
 
-        let old = mem::replace(self, Self::new(config, methods, now));
+        let old = mem::replace(self, Self::new(config, Vec::new(), now));
         self.actions = old.actions;
         self.views = old.views;
         self.views.reset(now);

@@ -10,7 +10,7 @@ use crate::effect::Effect;
 use crate::heartbeat::disk::DiskResult;
 use crate::heartbeat::{Context, Method};
 use crate::net::{NetEvent, NetRequest};
-use crate::testing::{Harness, REGION, Registration, up};
+use crate::testing::{Harness, Registration, up};
 use crate::tree::{Answer, Change, Object, Op, SetAttr};
 use crate::{
     Action, Config, ConnectionId, Engine, Errno, FenceReason, Input, ItemId, Level, Name, Note, Now, Refusal,
@@ -26,17 +26,10 @@ impl Engine {
         region: ItemId,
         result: DiskResult<'_>,
     ) -> Vec<Effect> {
-        self.dispatch_disk_result(now, region, result);
+        let (disk, cx) = self.disk(now);
+        disk.handle_disk_result(cx, region, result);
         self.effects.take()
     }
-}
-
-#[test]
-fn mkdir_cluster_fails_without_heartbeat_method() {
-    let mut harness = Harness::new();
-    harness.engine = Engine::new(&Config::default(), Vec::new(), harness.now());
-    assert_eq!(harness.mkdir("cluster/c"), Err(Refusal::NoMethod));
-    assert_eq!(Refusal::NoMethod.errno(), Errno::ENOMEM);
 }
 
 /// The oldest tools select the heartbeat method in /sys/o2cb.
@@ -395,39 +388,6 @@ fn shutdown_fails_a_write_that_waits_for_the_listening_socket() {
     harness.input(Input::Shutdown);
 
     assert_eq!(harness.done(write), Some(Err(Refusal::ShuttingDown)));
-}
-
-#[derive(Debug)]
-struct DefersRemovalForever;
-
-impl Method for DefersRemovalForever {
-    fn name(&self) -> &'static str {
-        "defers"
-    }
-
-    fn make_region(&mut self, _: Context<'_>, _: ItemId, _: &Name) -> Result<(), Refusal> {
-        Ok(())
-    }
-
-    fn drop_region(&mut self, _: Context<'_>, _: ItemId) {}
-
-    fn defer_removal(&mut self, _: Context<'_>, _: ItemId) -> bool {
-        true
-    }
-}
-
-#[test]
-fn reset_fails_an_rmdir_that_its_method_never_resumes() {
-    let mut harness = Harness::new();
-    harness.engine =
-        Engine::new(&Config::default(), alloc::vec![Box::new(DefersRemovalForever)], harness.now());
-    harness.mkdir("cluster/c").unwrap();
-    harness.mkdir(REGION).unwrap();
-    let rmdir = harness.submit_rmdir(REGION);
-
-    harness.reset();
-
-    assert_eq!(harness.done(rmdir), Some(Err(Refusal::ShuttingDown)));
 }
 
 #[derive(Debug)]

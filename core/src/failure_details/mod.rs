@@ -10,6 +10,7 @@ use crate::address::parse_address;
 use crate::attr_text::list_missing;
 use crate::consumer_registry::Consumers;
 use crate::error::{Errno, Refusal};
+use crate::heartbeat::disk;
 use crate::ids::{ItemId, NodeNum};
 use crate::kstrtox;
 use crate::nodeman::{Cluster, Node};
@@ -113,11 +114,8 @@ pub(crate) fn error_context(
         // region needs.
         Refusal::System(_) if region(item).is_some() => Some("cannot open the device".into()),
         _ => {
-            let heartbeat = &machines.heartbeat;
-            let kind = items.kind(item)?;
-            let group_method = heartbeat.active().filter(|method| method.group_type().ptr_eq(kind));
             let local = machines.nodes.local_node().and_then(|local| local.num);
-            heartbeat.owner(item).or(group_method)?.explain_error(local, refusal, item, value)
+            disk::explain(&machines.heartbeat.disk, local, refusal, item, value)
         }
     }
 }
@@ -161,8 +159,8 @@ fn describe_directory(
     machines: &StateMachines,
 ) -> Option<String> {
     let mut description = format!("it is a {}", items.kind(item)?.name);
-    if let Some(region) = machines.heartbeat.layer.by_id(item) {
-        description += &format!(" in {} heartbeat mode", region.method);
+    if machines.heartbeat.region(item).is_some() {
+        description += &format!(" in {} heartbeat mode", machines.heartbeat.active().name());
         let with_links = machines.heartbeat.methods().find(|method| method.region_type().links);
         if let (Refusal::NoLinksHere, Some(method)) = (refusal, with_links) {
             description += &format!("; symlinks require --heartbeat-mode {}", method.name());
@@ -186,9 +184,7 @@ fn describe_pins(item: ItemId, machines: &StateMachines, consumers: &Consumers) 
     let mut reasons = Vec::new();
     if is_node {
         let regions = machines.heartbeat.layer.regions();
-        let has_device =
-            |id| machines.heartbeat.owner(id).is_some_and(|method| method.disk_status(id).is_some());
-        let mut beating = regions.filter(|region| has_device(region.id));
+        let mut beating = regions.filter(|region| machines.heartbeat.disk.disk_status(region.id).is_some());
         if let Some(first) = beating.next() {
             reasons.push(match beating.count() {
                 0 => format!("region {} is heartbeating", first.name),

@@ -84,32 +84,37 @@ impl Context<'_> {
         self.effects.push(Effect::EndStore { request, result });
     }
 
-    /// Lets an rmdir continue that [`defer_removal`](super::Method::defer_removal) has deferred.
-    pub fn resume_removal(&mut self, region: ItemId) {
+    /// Lets an rmdir continue that [`defer_removal`](super::Disk::defer_removal) has deferred.
+    pub(super) fn resume_removal(&mut self, region: ItemId) {
         self.effects.push(Effect::ResumeRemoval(region));
     }
 
     /// Blocks the caller of an rmdir until [`complete_rmdir`](Self::complete_rmdir), although the directory is gone.
     /// `request` is `call.request` during [`drop_region`](super::Method::drop_region).
-    pub fn block_rmdir(&mut self, request: RequestId) {
+    pub(super) fn block_rmdir(&mut self, request: RequestId) {
         self.effects.push(Effect::BlockRmdir(request));
     }
 
     /// Lets a [blocked](Self::block_rmdir) rmdir return.
-    pub fn complete_rmdir(&mut self, request: RequestId) {
+    pub(super) fn complete_rmdir(&mut self, request: RequestId) {
         self.effects.push(Effect::CompleteRmdir(request));
     }
 }
 
 /// Disk I/O. A region has one device, with at most one read or write in flight. The results arrive in
-/// [`Method::handle_disk_result`](super::Method::handle_disk_result).
+/// [`Disk::handle_disk_result`](super::Disk::handle_disk_result).
 impl Context<'_> {
     /// Opens the device that the current caller has open as `descriptor`. Call this from
     /// [`store`](super::Method::store), and keep that write pending until the result has arrived.
     ///
     /// # Errors
     /// The region does not exist.
-    pub fn open_device(&mut self, region: ItemId, descriptor: i32, extent: Extent) -> Result<(), Refusal> {
+    pub(super) fn open_device(
+        &mut self,
+        region: ItemId,
+        descriptor: i32,
+        extent: Extent,
+    ) -> Result<(), Refusal> {
         let name = self.layer.by_id(region).ok_or(Refusal::Gone)?.name.clone();
         let Call { request, caller, .. } = self.call;
 
@@ -119,17 +124,17 @@ impl Context<'_> {
     }
 
     /// Reads `count` slots, starting at slot `first`. The method chooses `op`, and the result repeats it.
-    pub fn read_slots(&mut self, region: ItemId, op: OpId, first: u32, count: u32) {
+    pub(super) fn read_slots(&mut self, region: ItemId, op: OpId, first: u32, count: u32) {
         self.submit(region, DiskRequest::Slots(op, Access::Read { first, count }));
     }
 
     /// Writes `block` to a slot. The method chooses `op`, and the result repeats it.
-    pub fn write_slot(&mut self, region: ItemId, op: OpId, slot: u32, block: Block) {
+    pub(super) fn write_slot(&mut self, region: ItemId, op: OpId, slot: u32, block: Block) {
         self.submit(region, DiskRequest::Slots(op, Access::Write { slot, block }));
     }
 
     /// Closes an open device. The result of a read or write in flight is discarded.
-    pub fn close_device(&mut self, region: ItemId) {
+    pub(super) fn close_device(&mut self, region: ItemId) {
         self.submit(region, DiskRequest::Close);
     }
 
@@ -140,20 +145,20 @@ impl Context<'_> {
 
 /// o2net messages.
 impl Context<'_> {
-    /// Passes the messages of `kind` to [`handle_message`](super::Method::handle_message) for this region
+    /// Passes the messages of `kind` to [`handle_message`](super::Disk::handle_message) for this region
     /// (`o2net_register_handler`). Their payload may have up to `max_len` bytes.
-    pub fn register_handler(&mut self, region: ItemId, kind: MessageKind, max_len: usize) {
+    pub(super) fn register_handler(&mut self, region: ItemId, kind: MessageKind, max_len: usize) {
         self.effects.push(Effect::RegisterHandler(kind, max_len, Handler::Region(region)));
     }
 
     /// Removes all handlers of a region (`o2net_unregister_handler_list`).
-    pub fn unregister_handlers(&mut self, region: ItemId) {
+    pub(super) fn unregister_handlers(&mut self, region: ItemId) {
         self.effects.push(Effect::UnregisterHandlers(Handler::Region(region)));
     }
 
     /// Sends a message to another node (`o2net_send_message`). The result arrives in
-    /// [`handle_reply`](super::Method::handle_reply).
-    pub fn send_message(&mut self, region: ItemId, to: NodeNum, kind: MessageKind, payload: Vec<u8>) {
+    /// [`handle_reply`](super::Disk::handle_reply).
+    pub(super) fn send_message(&mut self, region: ItemId, to: NodeNum, kind: MessageKind, payload: Vec<u8>) {
         self.effects.push(Effect::Send(Outgoing { user: Handler::Region(region), to, kind, payload }));
     }
 }

@@ -1,6 +1,5 @@
-//! The generic heartbeat layer, which tracks the regions of all methods and the nodes that are up in each. A
-//! method reports that a node joined or left one region. The layer determines whether that was the node's
-//! first or last region.
+//! The generic heartbeat layer, which tracks the regions and the nodes that are up in each. A method reports that a
+//! node joined or left one region. The layer determines whether that was the node's first or last region.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -19,17 +18,15 @@ pub struct Region {
     pub id: ItemId,
     /// The region's unique name.
     pub name: Name,
-    /// The name of the heartbeat method that created the region.
-    pub method: &'static str,
-    /// The event scope of that method, which is copied to [`NodeEdge::scope`].
+    /// The event scope of its method, which is copied to [`NodeEdge::scope`].
     event_scope: EventScope,
     up: UpNodes,
 }
 
 impl Region {
     /// A region in which no node is up yet.
-    pub(super) fn new(id: ItemId, name: Name, method: &'static str, event_scope: EventScope) -> Self {
-        Self { id, name, method, event_scope, up: UpNodes::default() }
+    pub(super) fn new(id: ItemId, name: Name, event_scope: EventScope) -> Self {
+        Self { id, name, event_scope, up: UpNodes::default() }
     }
 
     /// The nodes that are up in the region.
@@ -101,7 +98,7 @@ impl UpNodes {
     }
 }
 
-/// The regions of all methods, and the nodes that are up in any of them.
+/// The regions, and the nodes that are up in any of them.
 ///
 /// A method can only read the layer, because each change must cause an event. So no public function changes a layer or
 /// creates one that could replace it:
@@ -134,7 +131,7 @@ impl Layer {
         self.regions.range((from, Bound::Unbounded)).map(|(_, region)| region)
     }
 
-    /// The region called `name`, whichever method it belongs to.
+    /// The region called `name`.
     pub fn by_name(&self, name: &[u8]) -> Option<&Region> {
         self.by_id(*self.names.get(name)?)
     }
@@ -271,7 +268,7 @@ mod tests {
     fn first_join_and_last_leave_change_overall_state() {
         let mut layer = Layer::new();
         for (id, scope) in [(1, EventScope::Nodes), (2, EventScope::Regions)] {
-            let region = Region::new(ItemId(id), name(&alloc::format!("R{id}")), "any", scope);
+            let region = Region::new(ItemId(id), name(&alloc::format!("R{id}")), scope);
             layer.insert(region);
         }
         let num = NodeNum::new(3).unwrap();
@@ -303,7 +300,7 @@ mod tests {
     #[test]
     fn removing_a_region_drops_its_members() {
         let mut layer = Layer::new();
-        layer.insert(Region::new(ItemId(1), name("R"), "any", EventScope::Nodes));
+        layer.insert(Region::new(ItemId(1), name("R"), EventScope::Nodes));
         let node = NodeName { num: NodeNum::new(0).unwrap(), name: name("n0") };
         layer.join(ItemId(1), node, Cause::Beats, Duration::ZERO);
         layer.remove(ItemId(1));

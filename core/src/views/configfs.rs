@@ -75,18 +75,14 @@ impl Subsystem for EngineSubsystem<'_> {
     }
 
     fn defer_removal(&mut self, cx: &Context<'_>, item: ItemId) -> bool {
-        let owner = self.machines.region_method(item, cx.call, self.effects);
-        owner.is_some_and(|(method, method_cx)| method.defer_removal(method_cx, item))
+        let (disk, disk_cx) = self.machines.disk(cx.call, self.effects);
+        disk.defer_removal(disk_cx, item)
     }
 
     fn drop_item(&mut self, cx: &Context<'_>, item: ItemId) {
-        if let Some((method, method_cx)) = self.machines.region_method(item, cx.call, self.effects) {
-            method.drop_region(method_cx, item);
-            self.report_remaining_nodes_down(cx, item);
-            self.machines.heartbeat.remove_region(item);
-            self.effects.push(Effect::RegionDropped(item));
-        } else {
-            self.machines.nodes.drop_item(item, self.effects);
+        match self.machines.heartbeat.region(item) {
+            Some(region) => self.drop_region(cx, region),
+            None => self.machines.nodes.drop_item(item, self.effects),
         }
     }
 
@@ -114,10 +110,7 @@ impl Subsystem for EngineSubsystem<'_> {
             Some(Directory::Cluster) => nodes.show_cluster(ClusterFile::at(attribute)?, out)?,
             Some(Directory::Node) => nodes.show_node(item, NodeFile::at(attribute)?, out)?,
             Some(Directory::Nodes | Directory::Other) => return Err(Refusal::Gone),
-            None => match heartbeat.owner(item) {
-                Some(method) => method.show(Some(item), attribute, out)?,
-                None => heartbeat.active().ok_or(Refusal::Gone)?.show(None, attribute, out)?,
-            },
+            None => heartbeat.active().show(heartbeat.region(item), attribute, out)?,
         }
         Ok(())
     }
@@ -160,23 +153,22 @@ impl Subsystem for EngineSubsystem<'_> {
         let name = node.name.clone();
         let num = node.num;
 
-        let (method, method_cx) =
-            self.machines.region_method(source, cx.call, self.effects).ok_or(Refusal::NoLinksHere)?;
-        method.allow_link(method_cx, source, &name, num)
+        let region = self.machines.heartbeat.region(source).ok_or(Refusal::NoLinksHere)?;
+        let (method, method_cx) = self.machines.active_method(cx.call, self.effects);
+        method.allow_link(method_cx, region, &name, num)
     }
 
     fn drop_link(&mut self, cx: &Context<'_>, source: ItemId, target: ItemId) {
         let Some(Node { num: Some(num), name, .. }) = self.machines.nodes.node(target) else { return };
         let node = NodeName { num: *num, name: name.clone() };
-        if let Some((method, method_cx)) = self.machines.region_method(source, cx.call, self.effects) {
-            method.drop_link(method_cx, source, node);
-        }
+        let (method, method_cx) = self.machines.active_method(cx.call, self.effects);
+        method.drop_link(method_cx, source, node);
     }
 }
 
 impl EngineSubsystem<'_> {
     fn make_cluster(&mut self, id: ItemId, name: &Name) -> Result<NewDirectory, Refusal> {
-        let heartbeat = self.machines.heartbeat.active().ok_or(Refusal::NoMethod)?.group_type();
+        let heartbeat = self.machines.heartbeat.active().group_type();
         self.machines.nodes.make_cluster(id, name)?;
 
         let nodes = NewDirectory::plain(Directory::Nodes.kind());
@@ -189,7 +181,7 @@ impl EngineSubsystem<'_> {
             return Err(Refusal::RegionNameTooLong);
         }
 
-        let (method, method_cx) = self.machines.active_method(cx.call, self.effects)?;
+        let (method, method_cx) = self.machines.active_method(cx.call, self.effects);
         method.make_region(method_cx, id, name)?;
         let region = method.region_type();
 
@@ -198,14 +190,18 @@ impl EngineSubsystem<'_> {
         Ok(NewDirectory::plain(region))
     }
 
-    /// Ensures that each up event gets its down event, whatever the method's `drop_region` has done.
-    fn report_remaining_nodes_down(&mut self, cx: &Context<'_>, region: ItemId) {
-        let Some((_, mut method_cx)) = self.machines.region_method(region, cx.call, self.effects) else {
-            return;
-        };
+    fn drop_region(&mut self, cx: &Context<'_>, region: ItemId) {
+        let (method, method_cx) = self.machines.active_method(cx.call, self.effects);
+        method.drop_region(method_cx, region);
+
+        // Each up event gets its down event, whatever the method has done.
+        let (_, mut method_cx) = self.machines.active_method(cx.call, self.effects);
         for num in method_cx.layer.fill_node_map(Some(region)).iter() {
             method_cx.node_down(region, num, Cause::Stopped);
         }
+
+        self.machines.heartbeat.remove_region(region);
+        self.effects.push(Effect::RegionDropped(region));
     }
 
     /// Passes a write to the heartbeat method. `item` is a region or the `heartbeat` directory.
@@ -217,13 +213,9 @@ impl EngineSubsystem<'_> {
         data: &[u8],
     ) -> Result<Stored, Refusal> {
         let Self { machines, effects, .. } = self;
-        let stored = match machines.region_method(item, cx.call, effects) {
-            Some((method, method_cx)) => method.store(method_cx, Some(item), attribute, data)?,
-            None => {
-                let (method, method_cx) = machines.active_method(cx.call, effects)?;
-                method.store(method_cx, None, attribute, data)?
-            }
-        };
+        let region = machines.heartbeat.region(item);
+        let (method, method_cx) = machines.active_method(cx.call, effects);
+        let stored = method.store(method_cx, region, attribute, data)?;
 
         if let Stored::Ignored(rule) = stored {
             let number = u8::try_from(attribute).unwrap_or(u8::MAX);

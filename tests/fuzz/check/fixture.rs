@@ -27,7 +27,7 @@ impl Fixture {
     /// `timeouts_ms` holds the idle timeout, keepalive delay and reconnect delay.
     pub fn new(own: u8, nodes: u8, timeouts_ms: [u32; 3], regions: &[&str], blocks: u32) -> Self {
         let now = Now { mono: Instant::at(Duration::ZERO), unix: Duration::from_secs(EPOCH) };
-        let engine = Engine::new(&Config::default(), uo2cb_core::heartbeat::methods(), now);
+        let engine = Engine::new(&Config::default(), Vec::new(), now);
         let mut fixture = Self { engine, time: Duration::ZERO, actions: VecDeque::new(), requests: 0 };
 
         let mut calls = tree_setup::cluster(nodes, own, timeouts_ms, None);

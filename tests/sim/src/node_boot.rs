@@ -1,6 +1,5 @@
 //! Boots simulated nodes and makes calls on their trees.
 
-use uo2cb_core::heartbeat::methods;
 use uo2cb_core::tree::{Answer, Object, Op};
 use uo2cb_core::{Config, Engine, Input, Reply, RequestId, View};
 
@@ -57,7 +56,7 @@ impl Simulation {
         let start_spread = config.start_spread.min(12 * SEC);
         node.regions = (0..config.regions).map(|_| Region::default()).collect();
         let clocks = self.clocks(n);
-        self.nodes[n].engine = Some(Engine::new(&Config::default(), methods(), clocks));
+        self.nodes[n].engine = Some(Engine::new(&Config::default(), Vec::new(), clocks));
         self.trace(n, format_args!("boots"));
 
         self.call(n, View::Sysfs, "o2cb/logmask/QUORUM", Some("allow"));

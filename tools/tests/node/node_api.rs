@@ -1,8 +1,5 @@
 //! Tests the in-process `Node` API: tree access by path, callbacks, pins and shutdown.
 
-#[path = "../../../core/tests/methods/observer.rs"]
-mod observer;
-
 use std::any::Any;
 use std::fmt::Debug;
 use std::os::unix::fs::MetadataExt;
@@ -553,26 +550,4 @@ fn every_wait_for_a_starting_region_returns_the_same_result() {
         });
         assert_eq!(wait(Duration::ZERO), Some(result));
     }
-}
-
-#[test]
-fn the_example_method_follows_the_heartbeat_of_another_node() {
-    let clock = FastClock::new().unwrap();
-    let (peer, disk) = start_disk_node(&clock);
-    peer.start_region(REGION, disk.path()).unwrap();
-
-    let builder = Node::builder().clock(&clock).stop_on_fence(true);
-    let node =
-        builder.method(Box::<observer::Observer>::default()).heartbeat_mode("observer").start().unwrap();
-    let nodes = format!("n1=127.0.0.1:{},n2=127.0.0.2", uo2cb_test_support::port::reserve());
-    nodes.parse::<Cluster>().unwrap().apply(&node, "n1").unwrap();
-    node.mkdir(REGION).unwrap();
-    node.start_region(REGION, disk.path()).unwrap();
-
-    let members = || node.state().regions.remove(0).up.into_iter().map(|up| up.name).collect::<Vec<_>>();
-    assert!(clock.wait_until(FAST_CLOCK_TIMEOUT, || members() == ["n2"]));
-
-    peer.rmdir(REGION).unwrap();
-    assert!(clock.wait_until(FAST_CLOCK_TIMEOUT, || members().is_empty()));
-    node.rmdir(REGION).unwrap();
 }

@@ -10,9 +10,10 @@ use crate::error::{Errno, Refusal};
 use crate::ids::{ItemId, NodeNum};
 use crate::messages::disk_io::Extent;
 
-/// See [`Method::explain_error`](crate::heartbeat::Method::explain_error).
+/// Returns details for the log record of a failed call. `item` is the region, or for mkdir the `heartbeat` directory.
+/// `value` is the written data, or the name of the new region.
 #[allow(clippy::wildcard_enum_match_arm, reason = "most errors have no details")]
-pub(super) fn explain(
+pub(crate) fn explain(
     disk: &Disk,
     local: Option<NodeNum>,
     error: Refusal,

@@ -9,7 +9,6 @@ use alloc::vec::Vec;
 use super::EngineSubsystem;
 use crate::attr_text::line;
 use crate::error::Refusal;
-use crate::heartbeat::Disk;
 use crate::ids::ItemId;
 use crate::time::{Instant, Now};
 use crate::tree::{Attribute, Context, ItemType, NewDirectory, Owner, Tree, files, kinds};
@@ -104,7 +103,7 @@ impl EngineSubsystem<'_> {
 
     fn show_o2hb(&self, file: O2hbFile, out: &mut Vec<u8>) {
         let heartbeat = &self.machines.heartbeat;
-        let sets = heartbeat.disk().map(Disk::region_sets).unwrap_or_default();
+        let sets = heartbeat.disk.region_sets();
         match file {
             O2hbFile::LiveNodes => line(out, heartbeat.layer.fill_node_map(None)),
             O2hbFile::LiveRegions => line(out, sets.live),
@@ -117,20 +116,17 @@ impl EngineSubsystem<'_> {
     /// without a disk.
     fn show_region(&self, region: ItemId, file: RegionDebugFile, now: Instant, out: &mut Vec<u8>) {
         let heartbeat = &self.machines.heartbeat;
-        let disk = heartbeat.disk();
+        let disk = &heartbeat.disk;
         match file {
             RegionDebugFile::LiveNodes => line(out, heartbeat.layer.fill_node_map(Some(region))),
-            RegionDebugFile::Num => line(out, disk.map_or(0, |disk| disk.region_num(region))),
+            RegionDebugFile::Num => line(out, disk.region_num(region)),
             RegionDebugFile::Elapsed => {
-                let status = heartbeat.owner(region).and_then(|method| method.disk_status(region));
-                let last_good = status.and_then(|status| status.last_good);
+                let last_good = disk.disk_status(region).and_then(|status| status.last_good);
                 let elapsed = last_good.map(|last_good| now.since(last_good)).unwrap_or_default();
                 line(out, elapsed.as_millis());
             }
-            RegionDebugFile::Pinned => {
-                let pinned = disk.and_then(|disk| disk.pinned(region));
-                line(out, u8::from(pinned.unwrap_or_else(|| self.consumers.region_holders(region) > 0)));
-            }
+            RegionDebugFile::Pinned if heartbeat.is_global() => line(out, u8::from(disk.is_pinned(region))),
+            RegionDebugFile::Pinned => line(out, u8::from(self.consumers.region_holders(region) > 0)),
         }
     }
 }

@@ -365,3 +365,15 @@ fn reset_closes_a_device_whose_final_write_is_in_flight() {
 
     assert_eq!(sim.close_count(), 1);
 }
+
+#[test]
+fn reset_fails_an_rmdir_that_was_never_resumed() {
+    let mut sim = Sim::running();
+    sim.fault.insert('R', Fault::Hang);
+    sim.wait(2000);
+    let rmdir = sim.begin_remove('R');
+
+    sim.harness.finish_reset();
+
+    assert_eq!(sim.harness.done(rmdir), Some(Err(Refusal::ShuttingDown)));
+}

@@ -458,7 +458,7 @@ fn change_call_faults(add: &[String], clear: bool, node: &Backend) -> Value {
 mod tests {
     use std::io::Write;
 
-    use uo2cb_core::{Config, heartbeat};
+    use uo2cb_core::Config;
 
     use super::*;
     use crate::daemon::log::Log;
@@ -467,7 +467,7 @@ mod tests {
     #[test]
     fn requests_are_answered_if_input_ends_while_a_line_is_queued() {
         let log = Log::discard();
-        let monitor = Monitor::new(&Config::default(), heartbeat::methods(), MonitorConfig::default(), log);
+        let monitor = Monitor::new(&Config::default(), Vec::new(), MonitorConfig::default(), log);
         let info = NodeInfo { trees: Vec::new(), since: protocol::Time::default() };
         let stop = ShutdownHandle::default();
         let node = Backend {

@@ -5,7 +5,6 @@ use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, RecvTimeoutError, bounded};
 use uo2cb_core::Config;
-use uo2cb_core::heartbeat::{mainline_methods, methods};
 
 use super::{CloseReason, Monitor, PendingRequest, Stage};
 
@@ -47,8 +46,7 @@ impl Monitor {
             }
             self.disks.restore_faults();
             self.log.clear_recent_errors();
-            let methods = if config.mainline { mainline_methods() } else { methods() };
-            state.engine.finish_reset(config, methods, now);
+            state.engine.finish_reset(config, now);
         });
         written.and(released)
     }
@@ -57,7 +55,7 @@ impl Monitor {
     /// for longer, so an empty, stopped engine takes their place.
     pub(crate) fn drop_methods(&self) {
         let old = self.enter(|state, now| {
-            let mut stopped = uo2cb_core::Engine::new(&Config::default(), methods(), now);
+            let mut stopped = uo2cb_core::Engine::new(&Config::default(), Vec::new(), now);
             stopped.handle(now, uo2cb_core::Input::Shutdown);
             while stopped.poll_action().is_some() {}
             std::mem::replace(&mut state.engine, stopped)

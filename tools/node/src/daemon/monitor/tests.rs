@@ -4,7 +4,7 @@ use std::thread;
 use std::time::Duration;
 
 use crossbeam_channel::{Sender, unbounded};
-use uo2cb_core::heartbeat::{Event, methods};
+use uo2cb_core::heartbeat::Event;
 use uo2cb_core::tree::Object;
 use uo2cb_test_support::poll::{TIMEOUT, until};
 use uo2cb_test_support::port::reserve;
@@ -13,7 +13,7 @@ use super::*;
 
 fn monitor() -> Arc<Monitor> {
     let log = Log::discard();
-    let monitor = Monitor::new(&Config::default(), methods(), MonitorConfig::default(), log).unwrap();
+    let monitor = Monitor::new(&Config::default(), Vec::new(), MonitorConfig::default(), log).unwrap();
     let tree = tree(&monitor);
     tree.write("cluster/heartbeat_mode", "user").unwrap();
     tree.mkdir("cluster/c").unwrap();
