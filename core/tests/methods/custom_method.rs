@@ -1,11 +1,10 @@
 //! A third heartbeat method that behaves like `user`. A new method needs only a file like this one and a line
 //! that registers it.
 
-use uo2cb_core::heartbeat::{Cause, Context, EventScope, Method, NodeName};
+use uo2cb_core::heartbeat::{Cause, Context, Method, NodeName};
 use uo2cb_core::tree::ItemType;
 use uo2cb_core::{ItemId, Name, NodeNum, Refusal};
 
-static GROUP: ItemType = ItemType { name: "heartbeat group", makes: true, links: false, attributes: &[] };
 static REGION: ItemType = ItemType { name: "region", makes: false, links: true, attributes: &[] };
 
 #[derive(Debug)]
@@ -14,14 +13,6 @@ pub(crate) struct Third;
 impl Method for Third {
     fn name(&self) -> &'static str {
         "third"
-    }
-
-    fn event_scope(&self) -> EventScope {
-        EventScope::Regions
-    }
-
-    fn group_type(&self) -> &'static ItemType {
-        &GROUP
     }
 
     fn region_type(&self) -> &'static ItemType {
