@@ -18,7 +18,7 @@ use crate::nodeman::NodeManager;
 pub struct Context<'a> {
     /// The time and caller of the call, and the request id for a deferred reply.
     pub call: Call,
-    /// The regions and their live nodes. Only [`node_up`](Self::node_up) and [`node_down`](Self::node_down) change them.
+    /// The regions and their live nodes. A method changes them only with `node_up` and `node_down`.
     pub layer: &'a mut Layer,
     /// The configured nodes.
     pub nodes: &'a NodeManager,

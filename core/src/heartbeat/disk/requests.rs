@@ -44,7 +44,7 @@ impl Context<'_> {
 }
 
 /// Disk I/O. A region has one device, with at most one read or write in flight. The results arrive in
-/// [`Disk::handle_disk_result`](super::Disk::handle_disk_result).
+/// `Disk::handle_disk_result`.
 impl Context<'_> {
     /// Opens the device that the current caller has open as `descriptor`. Call this from
     /// [`store`](crate::heartbeat::Method::store), and keep that write pending until the result has arrived.
