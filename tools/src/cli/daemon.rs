@@ -17,7 +17,7 @@ use uo2cb_sys::error::CommandError;
 use uo2cb_sys::escape::escape_path;
 use uo2cb_sys::hang_detection::run_with_timeout;
 
-use super::cluster_setup;
+use super::{cluster_setup, common_args};
 
 /// How long a stopping node waits for a blocked log.
 const LOG_STALL_TIMEOUT: Duration = Duration::from_secs(2);
@@ -29,6 +29,9 @@ const WARNING_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How long detaching the mounts may take after a second signal.
 const DETACH_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Replaces the default consumer timeout. The daemon reads it itself, so it applies however the node is started.
+const CONSUMER_TIMEOUT_VAR: &str = "UO2CB_CONSUMER_TIMEOUT";
 
 pub(super) struct Daemon(pub(super) DaemonConfig);
 
@@ -107,6 +110,7 @@ impl Daemon {
     /// Starts the node in this process, and returns when its trees and its cluster are ready.
     fn start(&self) -> Result<daemonize::Ready<Node>, CommandError> {
         self.install_process_hooks();
+        let consumer_timeout = self.consumer_timeout()?;
 
         let socket = uo2cb_control::new_socket()
             .map_err(|error| CommandError::new(format!("cannot create the control socket: {error}")))?;
@@ -118,6 +122,9 @@ impl Daemon {
         let mut builder: Builder = self.0.builder().control(&socket).log(log.target, format);
         if let Some(clock) = &clock {
             builder = builder.clock(clock);
+        }
+        if let Some(timeout) = consumer_timeout {
+            builder = builder.client_timeout(timeout);
         }
 
         signals::ignore_stop_signals();
@@ -145,6 +152,18 @@ impl Daemon {
         if self.0.accepts_any_address {
             uo2cb_node::accept_missing_address();
         }
+    }
+
+    /// The timeout from the configuration, or else from the environment. An empty variable counts as unset.
+    fn consumer_timeout(&self) -> Result<Option<Duration>, CommandError> {
+        let variable = std::env::var_os(CONSUMER_TIMEOUT_VAR).unwrap_or_default();
+        if self.0.consumer_timeout.is_some() || variable.is_empty() {
+            return Ok(self.0.consumer_timeout);
+        }
+
+        let text = variable.to_string_lossy();
+        let invalid = |why| CommandError::usage(format!("{CONSUMER_TIMEOUT_VAR}={text}: {why}"));
+        parse_consumer_timeout(&text).map(Some).map_err(invalid)
     }
 
     fn open_node_log(&self, socket: &Path) -> Result<NodeLog, CommandError> {
@@ -246,6 +265,11 @@ impl Daemon {
             }
         }
     }
+}
+
+pub(super) fn parse_consumer_timeout(text: &str) -> Result<Duration, String> {
+    let time = common_args::time(text)?;
+    if time.is_zero() { Err("must be greater than 0".into()) } else { Ok(time) }
 }
 
 /// Adds the alternative to an error that means that FUSE is not available.

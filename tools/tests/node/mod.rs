@@ -25,6 +25,7 @@ mod rejected_calls;
 mod reset;
 mod reused_mount_ids;
 pub(crate) mod self_fencing;
+mod settings;
 mod signals;
 mod slot_layouts;
 mod top;

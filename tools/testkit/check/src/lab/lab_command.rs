@@ -21,7 +21,7 @@ pub(crate) fn run_lab_command(lab: &Path, args: &[impl AsRef<OsStr>]) -> Result<
 
     // The check's observer may be starved of CPU and acknowledge events late. Raise the acknowledgement
     // timeout, so that the nodes do not disconnect the observer.
-    if std::env::var_os(ACK_TIMEOUT_VAR).is_none() {
+    if std::env::var_os(ACK_TIMEOUT_VAR).is_none_or(|value| value.is_empty()) {
         command.env(ACK_TIMEOUT_VAR, "60s");
     }
 
