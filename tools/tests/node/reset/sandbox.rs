@@ -1,11 +1,18 @@
 //! `uo2cb reset` inside `uo2cb run`, in the sandbox and in both ptrace fallbacks.
 
+use std::fs::DirBuilder;
+use std::io::{BufRead, BufReader, Write};
+use std::os::unix::fs::DirBuilderExt;
+use std::os::unix::net::{UnixListener, UnixStream};
 use std::process::Command;
+use std::thread;
 
+use uo2cb_control::Found;
+use uo2cb_sandbox::reset::InitialState;
 use uo2cb_test_support::restriction::deny_call;
 
 use crate::common::labs::require_namespaces;
-use crate::common::{TestEnv, User, expect_error, for_each_user, ok};
+use crate::common::{TestEnv, User, assert_contains_all, expect_error, fails, for_each_user, ok};
 
 const CLUSTER: &str = "--heartbeat-mode user --nodes n1=192.0.2.1,n2=192.0.2.2 --local n1 --region R";
 
@@ -93,4 +100,43 @@ fn files_outside_the_sandbox_are_never_removed() {
 
     expect_error(&mut script(&env, "", "unshare --ipc uo2cb reset"), 1, "from other namespaces");
     assert_eq!([env.read("data/file"), env.read("data/o2cb")], ["kept", "kept"]);
+}
+
+/// Replaces the record of the sandbox's initial state with one that this build cannot read.
+const REPLACE_RECORD: &str = r#"echo '{"files":1}' >"$(ls "$UO2CB_RUNTIME_DIR"/*.initial)""#;
+
+#[needs(Fuse, Namespaces)]
+#[test]
+fn a_damaged_record_is_reported_with_the_remedy() {
+    let env = sandbox_env(User::Current);
+    let mut reset = script(&env, "", &format!("{REPLACE_RECORD}; uo2cb reset"));
+
+    fails(&mut reset, 1, "is damaged; start a new sandbox");
+}
+
+#[test]
+fn a_sandbox_of_another_build_is_reported_with_both_versions() {
+    let env = TestEnv::new();
+    DirBuilder::new().mode(0o700).create(env.run_dir()).unwrap();
+    env.write("run/1.initial", r#"{"files":1}"#);
+    let socket = env.path("run/1.sock");
+    let listener = UnixListener::bind(&socket).unwrap();
+    let answer_status = |client: UnixStream| {
+        for _request in BufReader::new(&client).lines().map_while(Result::ok) {
+            let _ = writeln!(&client, r#"{{"status":{{"version":"2.0.0","commit":"b9a172f5"}}}}"#);
+        }
+    };
+    thread::spawn(move || {
+        for client in listener.incoming().flatten() {
+            thread::spawn(move || answer_status(client));
+        }
+    });
+
+    let error = InitialState::of(&Found::at(socket).unwrap()).unwrap_err();
+
+    let this_build = format!("this is uo2cb {}", uo2cb::version());
+    assert_contains_all(
+        &error.message,
+        &["started by uo2cb 2.0.0 (b9a172f5)", &this_build, "the same uo2cb"],
+    );
 }

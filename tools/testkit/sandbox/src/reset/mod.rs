@@ -70,6 +70,26 @@ fn record_path(socket: &Path) -> PathBuf {
     socket.with_extension("initial")
 }
 
+/// Explains why the record beside `socket` cannot be parsed. The sandbox and its daemon run the same executable.
+fn unreadable_record(socket: &Path) -> CommandError {
+    let status = match Client::connect(socket).and_then(|mut client| client.state()) {
+        Ok(status) => status,
+        Err(failure) => return failure.into(),
+    };
+    let commit = status.commit.map(|commit| format!(" ({commit})")).unwrap_or_default();
+    let sandbox_version = status.version + &commit;
+    let own_version = uo2cb_node::version();
+
+    if sandbox_version == own_version {
+        let why = "the record of the sandbox's initial state is damaged; start a new sandbox";
+        return CommandError::at(&record_path(socket), why);
+    }
+    CommandError::new(format!(
+        "cannot reset a sandbox that was started by uo2cb {sandbox_version}, because this is uo2cb {own_version}; \
+         use the same uo2cb for `run` and `reset`"
+    ))
+}
+
 /// The directory with the private files of the node that records its semaphores in `semaphores`.
 fn fallback_files_dir(semaphores: &Path) -> PathBuf {
     files_dir(semaphores.parent().unwrap_or(semaphores))
@@ -148,14 +168,15 @@ impl InitialState {
     /// Returns `None` if `uo2cb run` has not started the node.
     ///
     /// # Errors
-    /// Fails if this process is outside the node's sandbox, where the recorded paths lead to other files.
+    /// Fails if this process is outside the node's sandbox, where the recorded paths lead to other files. Also fails if
+    /// another build of uo2cb has written a record that this one cannot read.
     pub fn of(node: &Found) -> Result<Option<Self>, CommandError> {
         let path = record_path(&node.socket);
         let record = match fs::read(&path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             other => other.map_err(|error| CommandError::at(&path, error))?,
         };
-        let state: Self = serde_json::from_slice(&record).map_err(|error| CommandError::at(&path, error))?;
+        let state: Self = serde_json::from_slice(&record).map_err(|_| unreadable_record(&node.socket))?;
 
         if let SandboxKind::Namespaces { ids, .. } = &state.kind {
             if namespace_ids().ok().as_ref() != Some(ids) {
