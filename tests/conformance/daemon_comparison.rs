@@ -71,7 +71,7 @@ fn compare_fallback(with_disks: bool) {
 }
 
 fn compare_as_root(series: &str, is_complete: bool) {
-    uo2cb_node::mountpoint::may_mount(true).expect("this test needs root and FUSE");
+    uo2cb_node::mountpoint::may_mount().expect("this test needs root and FUSE");
     LoopDevices::new(1).expect("this test needs loop devices");
     compare(series, conformance::full_sessions(series), is_complete);
 }

@@ -15,7 +15,7 @@ use uo2cb_control::Client;
 const EVENTS: usize = 5_000;
 
 fn main() {
-    if let Err(why) = uo2cb_node::mountpoint::may_mount(false) {
+    if let Err(why) = uo2cb_node::mountpoint::may_mount() {
         return println!("not run: {why}");
     }
 

@@ -157,10 +157,12 @@ fn is_traced() -> bool {
     uo2cb_sys::procfs::field(&status, "TracerPid").is_some_and(|pid| pid != "0")
 }
 
-fn with_hint(message: &str) -> String {
+/// Turns the output of fusermount3 into one line, and adds the remedy if the output does not name it.
+fn with_hint(output: &str) -> String {
     let uid = rustix::process::getuid().as_raw();
-    // The message begins with the program's path.
-    let message = message.split_once("fusermount3: ").map_or(message, |(_, message)| message);
+    // Each line begins with the program's path.
+    let lines = output.lines().map(|line| line.split_once("fusermount3: ").map_or(line, |(_, rest)| rest));
+    let message = lines.collect::<Vec<_>>().join("; ");
 
     let lacks_privilege = uid != 0 && message.contains("Operation not permitted");
     let hint: &str = if message.contains("could not determine username") {

@@ -111,7 +111,7 @@ fn start_disk_heartbeat(node: &mut dyn Node) -> Result<(), Error> {
 /// Checks that this host permits the network namespaces and FUSE mounts that nodes need.
 pub fn can_run() -> Result<(), Error> {
     netns::can_run()?;
-    Ok(uo2cb_node::mountpoint::may_mount(false)?)
+    Ok(uo2cb_node::mountpoint::may_mount()?)
 }
 
 /// Parses the node numbers in a debugfs file.

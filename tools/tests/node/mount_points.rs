@@ -22,7 +22,8 @@ use uo2cb_test_support::restriction::Restriction;
 
 use crate::common::processes::KillOnDrop;
 use crate::common::{
-    TestEnv, assert_contains_all, fails, has_terminated, kill, kill_and_wait, ok, text, wait_for_termination,
+    AS_NOBODY, TestEnv, assert_contains_all, fails, has_terminated, kill, kill_and_wait, ok, text,
+    wait_for_termination,
 };
 
 const ATTEMPTS: usize = 150;
@@ -536,6 +537,30 @@ fn mount_errors_of_ordinary_users_suggest_a_fix() {
     command.args([format!("--reuid={nameless}"), format!("--regid={nameless}"), "--clear-groups".into()]);
     command.arg(env.path("uo2cb")).args(["mount", "config"]).env("UO2CB_RUNTIME_DIR", env.path("other"));
     fails(&mut command, 1, "add an entry for uid 3999999 to /etc/passwd");
+}
+
+#[test]
+#[ignore = "host tier: needs root, to switch to another user"]
+fn fusermount_decides_who_may_allow_other_users() {
+    let env = TestEnv::for_nobody();
+    let mount_with = |conf: &str| {
+        env.write("fuse.conf", conf);
+        let mut command = env.external("unshare");
+        command.args(["--mount", "sh", "-ec", r#"mount --bind fuse.conf /etc/fuse.conf; exec "$@""#, "sh"]);
+        command.args(AS_NOBODY).args([
+            "sh",
+            "-ec",
+            "./uo2cb mount config --allow-other; ./uo2cb umount config",
+        ]);
+        command
+    };
+
+    for conf in ["user_allow_other\n", "user_allow_other # for CI\n", "\tuser_allow_other#\n"] {
+        ok(&mut mount_with(conf));
+    }
+    for conf in ["", "#user_allow_other\n", "user_allow_other", "allow_other\n"] {
+        fails(&mut mount_with(conf), 1, "only allowed if 'user_allow_other' is set in /etc/fuse.conf");
+    }
 }
 
 /// Package managers such as conda install such a copy.

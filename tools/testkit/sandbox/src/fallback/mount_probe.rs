@@ -26,5 +26,5 @@ pub fn try_mount_on(point: &Path) -> bool {
 }
 
 fn may_mount_and_unmount() -> bool {
-    mountpoint::may_mount(false).is_ok() && mountpoint::may_unmount()
+    mountpoint::may_mount().is_ok() && mountpoint::may_unmount()
 }

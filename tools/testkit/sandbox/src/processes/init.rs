@@ -201,7 +201,7 @@ fn create(sandbox: &mut Sandbox, net: Option<&File>) -> Result<Resources, Comman
     let ipc = !matches!(sandbox.trees, TreeSource::Mounted { ipc: true, .. });
     namespaces::enter(sandbox, net, ipc).map_err(|error| namespaces::creation_error(&error))?;
     // Fail early if mounting is not permitted, because all further steps need it.
-    mountpoint::may_mount(true)?;
+    mountpoint::may_mount()?;
 
     let program =
         std::env::current_exe().map_err(|error| sandbox_error("cannot find the uo2cb executable", error))?;
