@@ -57,11 +57,12 @@ impl Daemon {
     pub(super) fn run_in_background(mut self) -> Result<(), CommandError> {
         uo2cb_node::dedicate_process();
         let start = || {
-            if self.0.role == Role::LabNode {
+            if self.0.node.role == Role::LabNode {
                 uo2cb_node::on_log_error(daemonize::log_error_reporter()?);
             }
             // Duplicate standard error now, because it is redirected once the daemon is ready.
-            let stderr = if self.0.role == Role::Run { Some(open_log(Path::new(STDERR))?) } else { None };
+            let stderr =
+                if self.0.node.role == Role::Run { Some(open_log(Path::new(STDERR))?) } else { None };
 
             let daemonize::Ready { node, text, log } = self.start()?;
             self.0.cluster.iter_mut().for_each(cluster_setup::make_paths_absolute);
@@ -86,7 +87,7 @@ impl Daemon {
             applied.map_err(|error| error.message)
         });
 
-        let stall = match (self.0.trace, self.0.role == Role::Run) {
+        let stall = match (self.0.node.trace, self.0.node.role == Role::Run) {
             // Like any command in a pipeline, `uo2cb run --trace` waits until its output has been read.
             (true, true) => Duration::MAX,
             (true, false) => TRACE_STALL_TIMEOUT,
@@ -102,7 +103,7 @@ impl Daemon {
             let mut stderr = caller_stderr.or_else(|| open_log(Path::new(STDERR)).ok())?;
             stderr.write_all(format!("uo2cb: {warning}\n").as_bytes()).ok()
         });
-        if has_unused_fault && self.0.role == Role::Run {
+        if has_unused_fault && self.0.node.role == Role::Run {
             std::process::exit(uo2cb_sandbox::UNUSED_FAULT_STATUS);
         }
     }
@@ -114,12 +115,11 @@ impl Daemon {
 
         let socket = uo2cb_control::new_socket()
             .map_err(|error| CommandError::new(format!("cannot create the control socket: {error}")))?;
-        let dir = uo2cb_control::path_handle::canonical(&self.0.dir).map_err(uo2cb_node::Error::from)?;
+        let dir = uo2cb_control::path_handle::canonical(self.0.dir()).map_err(uo2cb_node::Error::from)?;
         let log = self.open_node_log(&socket)?;
         let clock = self.open_clock(&socket)?;
 
-        let format = if self.0.has_json_log { LogFormat::Json } else { LogFormat::Text };
-        let mut builder: Builder = self.0.builder().control(&socket).log(log.target, format);
+        let mut builder: Builder = self.0.builder().control(&socket).log(log.target, self.0.node.log_format);
         if let Some(clock) = &clock {
             builder = builder.clock(clock);
         }
@@ -128,7 +128,7 @@ impl Daemon {
         }
 
         signals::ignore_stop_signals();
-        handle_signals(builder.shutdown_handle(), log.path.clone(), self.0.role == Role::Run)?;
+        handle_signals(builder.shutdown_handle(), log.path.clone(), self.0.node.role == Role::Run)?;
 
         match self.start_node(builder, &socket, clock.as_ref()) {
             Ok(node) => {
@@ -149,7 +149,7 @@ impl Daemon {
             uo2cb_node::panic_at(failpoint);
         }
         uo2cb_node::on_missing_address(uo2cb_lan::sandbox_network::claim);
-        if self.0.accepts_any_address {
+        if self.0.node.accepts_any_address {
             uo2cb_node::accept_missing_address();
         }
     }
@@ -157,8 +157,8 @@ impl Daemon {
     /// The timeout from the configuration, or else from the environment. An empty variable counts as unset.
     fn consumer_timeout(&self) -> Result<Option<Duration>, CommandError> {
         let variable = std::env::var_os(CONSUMER_TIMEOUT_VAR).unwrap_or_default();
-        if self.0.consumer_timeout.is_some() || variable.is_empty() {
-            return Ok(self.0.consumer_timeout);
+        if self.0.node.consumer_timeout.is_some() || variable.is_empty() {
+            return Ok(self.0.node.consumer_timeout);
         }
 
         let text = variable.to_string_lossy();
@@ -171,14 +171,15 @@ impl Daemon {
         let path = match &self.0.log {
             Some(path) if path == Path::new("-") => return Ok(stream(LogTarget::Stdout)),
             Some(path) => std::path::absolute(path).unwrap_or_else(|_| path.clone()),
-            None if self.0.role == Role::Foreground => return Ok(stream(LogTarget::Stderr)),
+            None if self.0.node.role == Role::Foreground => return Ok(stream(LogTarget::Stderr)),
             None => socket.with_extension("log"),
         };
         let file = open_log(&path)?;
 
         // Use the log file as the daemon's standard error, but only for a text log. Plain text would corrupt
         // a JSON log, which contains the same messages anyway.
-        let daemon_stderr = if self.0.has_json_log { None } else { file.try_clone().ok() };
+        let is_text = self.0.node.log_format == LogFormat::Text;
+        let daemon_stderr = if is_text { file.try_clone().ok() } else { None };
         Ok(NodeLog { target: LogTarget::File(file), path: Some(path), daemon_stderr })
     }
 
@@ -230,11 +231,11 @@ impl Daemon {
         let shutdown = builder.shutdown_handle();
         let waiter = Waiter::new(clock);
         // A background daemon may belong to `uo2cb run` or a lab, so the advice is left to its parent.
-        let explain = if self.0.role == Role::Foreground { suggest_run } else { CommandError::from };
+        let explain = if self.0.node.role == Role::Foreground { suggest_run } else { CommandError::from };
         let node = builder.start().map_err(explain)?;
 
         let is_cancelled =
-            || shutdown.is_requested() || self.0.role != Role::Foreground && !daemonize::is_awaited();
+            || shutdown.is_requested() || self.0.node.role != Role::Foreground && !daemonize::is_awaited();
         // With `--kernel`, the node may already have restored the cluster of an earlier daemon.
         let is_restored = || self.0.kernel && node.state().cluster.is_some();
         match &self.0.cluster {

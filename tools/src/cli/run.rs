@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use clap::{Args, ValueHint};
 use uo2cb::FastClock;
 use uo2cb_check::fail_each::{Disk, RunDir, SandboxConfig, region_disk};
-use uo2cb_node::daemon_config::{ClockSource, ClusterSetup, DaemonConfig, Role};
+use uo2cb_node::daemon_config::{ClockSource, ClusterSetup, DaemonConfig, NodeConfig, Role};
 use uo2cb_node::device::clock_claim::claim_image;
 use uo2cb_sandbox::fallback::Selection;
 use uo2cb_sandbox::{BootIdentity, Device, Log, Net, Sandbox, TreeSource};
@@ -308,12 +308,17 @@ impl Run {
         }
 
         let json = self.log_format == LogFormatArg::Json;
-        let mut daemon = DaemonConfig {
+        let node = NodeConfig {
             role: Role::Run,
-            cluster: setup.clone(),
             has_private_network: self.net() != Net::Host && selection.is_none(),
-            has_json_log: json,
+            log_format: self.log_format.into(),
             ..self.node_options.config()
+        };
+        let mut daemon = DaemonConfig {
+            node,
+            cluster: setup.clone(),
+            fast_clock: self.node_options.clock_source(),
+            ..DaemonConfig::default()
         };
         let clock = daemon
             .fast_clock

@@ -9,9 +9,21 @@ use serde::de::{DeserializeOwned, Error};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use uo2cb_blockio::Script;
 use uo2cb_control::CallFault;
-use uo2cb_core::Release;
+use uo2cb_core::{Release, View};
 
 use crate::daemon::fence_action::FenceAction;
+use crate::daemon::log::LogFormat;
+use crate::error::view_name;
+
+pub(super) const VIEWS: [View; 3] = [View::Config, View::Sysfs, View::Debugfs];
+
+/// Serializes a [`LogFormat`], without adding serde's traits to the library's interface.
+#[derive(Serialize, Deserialize)]
+#[serde(remote = "LogFormat")]
+pub(super) enum LogFormatVariants {
+    Text,
+    Json,
+}
 
 pub(super) fn serialize<T: Encode, S: Serializer>(value: &T, serializer: S) -> Result<S::Ok, S::Error> {
     value.encode().serialize(serializer)
@@ -57,6 +69,19 @@ impl Encode for PathBuf {
 
     fn decode(path: OsString) -> Result<Self, String> {
         Ok(path.into())
+    }
+}
+
+impl Encode for (View, PathBuf) {
+    type Encoded = (String, OsString);
+
+    fn encode(&self) -> Self::Encoded {
+        (view_name(self.0).into(), self.1.encode())
+    }
+
+    fn decode((name, dir): Self::Encoded) -> Result<Self, String> {
+        let view = VIEWS.into_iter().find(|view| view_name(*view) == name);
+        Ok((view.ok_or_else(|| format!("unknown tree {name}"))?, dir.into()))
     }
 }
 

@@ -2,109 +2,43 @@
 //! [`DaemonConfig`], which reaches the daemon's process as JSON.
 
 mod encoding;
+mod node;
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use uo2cb_blockio::Script;
-use uo2cb_control::CallFault;
-use uo2cb_core::Release;
 
-use crate::daemon::fence_action::FenceAction;
-use crate::error::Error;
-use crate::mountpoint;
+pub use self::node::{Mounting, NodeConfig, Role};
 use crate::setup::Cluster;
 
-/// The configuration of a daemon. A field that has the name of an option of `uo2cb mount` has that option's meaning.
+/// The configuration of a daemon: the settings of its node, and what the daemon's process does around that node.
 #[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
 #[allow(missing_docs, reason = "the options are documented in the help")]
 pub struct DaemonConfig {
-    pub role: Role,
+    pub node: NodeConfig,
     pub owner: Owner,
-
-    /// The mount point of the configfs tree, or the directory of the shadow.
-    #[serde(with = "encoding")]
-    pub dir: PathBuf,
-    #[serde(with = "encoding")]
-    pub sysfs: Option<PathBuf>,
-    #[serde(with = "encoding")]
-    pub debugfs: Option<PathBuf>,
-    pub mounting: Mounting,
-    pub allow_other: bool,
-    /// Empty directories next to `cluster`, for the host's other configfs subsystems.
-    pub other_subsystems: Vec<String>,
-
-    /// `None` stands for `--mainline`, which has no choice of mode.
-    pub heartbeat_mode: Option<String>,
-    #[serde(with = "encoding")]
-    pub kernel_version: Release,
-    pub block_devices_only: bool,
     pub cluster: Option<ClusterSetup>,
-    /// Whether the local node may have an address that the host lacks.
-    pub accepts_any_address: bool,
-
-    #[serde(with = "encoding")]
-    pub disk_fault: Option<Script>,
-    #[serde(with = "encoding")]
-    pub call_faults: Vec<CallFault>,
-    pub changeable_faults: bool,
-    pub consumer_timeout: Option<Duration>,
     pub fast_clock: Option<ClockSource>,
-    /// Whether only nodes on the same fast clock can use this node's network.
-    pub has_private_network: bool,
-
     pub kernel: bool,
     #[serde(with = "encoding")]
-    pub fence: FenceAction,
-
-    #[serde(with = "encoding")]
     pub log: Option<PathBuf>,
-    pub has_json_log: bool,
-    pub trace: bool,
-
     /// For tests: the failpoint at which the daemon panics.
     pub panic_at: Option<String>,
 }
 
 impl DaemonConfig {
-    /// Mounts the configfs, sysfs and debugfs trees on these directories, unless they are replaced in the meantime.
-    pub fn mount_on(&mut self, dirs: &[PathBuf; 3]) -> Result<(), Error> {
-        self.mounting =
-            Mounting::Unchanged(dirs.iter().map(|dir| mountpoint::identity(dir)).collect::<Result<_, _>>()?);
-        let [config, sysfs, debugfs] = dirs.clone();
-        self.dir = config;
-        self.sysfs = Some(sysfs);
-        self.debugfs = Some(debugfs);
-        Ok(())
-    }
-
-    /// Keeps a shadow in `dir` instead of mounting the trees.
-    pub fn use_shadow(&mut self, dir: &Path) {
-        self.mounting = Mounting::Shadow;
-        self.dir = dir.into();
+    /// The mount point of the configfs tree, or the directory of the shadow. Empty if there is neither.
+    pub fn dir(&self) -> &Path {
+        let mount_point = self.node.mount_points.first().map(|(_, dir)| dir);
+        mount_point.or(self.node.shadow.as_ref()).map_or(Path::new(""), PathBuf::as_path)
     }
 
     /// The arguments by which ps(1) tells this daemon from others.
     pub fn title(&self) -> Vec<OsString> {
         let local = self.cluster.iter().map(|cluster| cluster.local.clone().into());
-        [self.dir.clone().into()].into_iter().chain(local).collect()
+        [self.dir().into()].into_iter().chain(local).collect()
     }
-}
-
-/// Who has started the daemon.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-pub enum Role {
-    /// `uo2cb mount`, which returns once the daemon is ready.
-    #[default]
-    Background,
-    /// `uo2cb mount --foreground`, which is the daemon itself.
-    Foreground,
-    /// `uo2cb run`, which stops the daemon and waits for its exit. Its standard error may be used until then.
-    Run,
-    /// A lab's supervisor, which is also told of the first failed write to the log.
-    LabNode,
 }
 
 /// The process that the daemon must not outlive.
@@ -117,20 +51,6 @@ pub enum Owner {
     Process(i32),
     /// The process with this PID, or its caller if it is a shell that has run only `uo2cb mount`.
     Job(i32),
-}
-
-/// How the trees appear in their directories.
-#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-pub enum Mounting {
-    /// The daemon checks the directories, and mounts on them.
-    #[default]
-    Checked,
-    /// Like `Checked`, but each directory must still have this [identity](mountpoint::identity).
-    Unchanged(Vec<String>),
-    /// A sandbox has just created the directories and runs no command yet, so they need no checks.
-    Private,
-    /// The directory gets a shadow of all trees, for a host without FUSE.
-    Shadow,
 }
 
 /// Where a node's fast clock is.
@@ -179,14 +99,19 @@ mod tests {
         let path = PathBuf::from(OsString::from_vec(b"-a \xff=\n".into()));
         let regions = vec![NewRegion { name: "a=b".into(), device: Some(path.clone()) }];
         let cluster = "n1:7=127.0.0.1:9".parse().unwrap();
-        let config = DaemonConfig {
-            dir: path.clone(),
+        let node = NodeConfig {
+            mount_points: encoding::VIEWS.map(|view| (view, path.clone())).into(),
             kernel_version: "7.3".parse().unwrap(),
-            cluster: Some(ClusterSetup { cluster, local: "n1".into(), regions, owns_disks: true }),
             disk_fault: Some("hang=write@30s..".parse().unwrap()),
             call_faults: vec!["mkdir:node/*=ENOMEM@2".parse().unwrap()],
-            fast_clock: Some(ClockSource::Shared(path)),
             fence: "exec=/a b=c".parse().unwrap(),
+            log_format: crate::LogFormat::Json,
+            ..NodeConfig::default()
+        };
+        let config = DaemonConfig {
+            node,
+            cluster: Some(ClusterSetup { cluster, local: "n1".into(), regions, owns_disks: true }),
+            fast_clock: Some(ClockSource::Shared(path)),
             ..DaemonConfig::default()
         };
 

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use uo2cb_lab::LabDir;
 use uo2cb_lab::client::query_status;
-use uo2cb_node::daemon_config::{DaemonConfig, Role};
+use uo2cb_node::daemon_config::{DaemonConfig, NodeConfig, Role};
 use uo2cb_protocol::{LabNode, SERVICE, host_name};
 use uo2cb_sandbox::fallback::Fallback;
 use uo2cb_sandbox::{BootIdentity, Log, Net, Sandbox, TreeSource};
@@ -36,7 +36,7 @@ impl Serve {
             // The host has never loaded o2cb's modules, so it has no tree.
             trees: TreeSource::Start {
                 daemon: DaemonConfig {
-                    role: Role::Run,
+                    node: NodeConfig { role: Role::Run, mainline: true, ..NodeConfig::default() },
                     log: Some("/dev/null".into()),
                     ..DaemonConfig::default()
                 }

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use uo2cb_core::Release;
 use uo2cb_node::LogFormat;
-use uo2cb_node::daemon_config::{ClockSource, ClusterSetup, DaemonConfig, NewRegion, Role};
+use uo2cb_node::daemon_config::{ClockSource, ClusterSetup, DaemonConfig, NewRegion, NodeConfig, Role};
 use uo2cb_node::device::exclusive::ExclusiveDevice;
 use uo2cb_node::device::ocfs2::Users;
 use uo2cb_node::setup::{Cluster, Member, NAME as CLUSTER, Settings};
@@ -161,17 +161,21 @@ impl LabLayout {
             regions: self.boot_regions(cluster),
             owns_disks: true,
         };
-        DaemonConfig {
+        let node_config = NodeConfig {
             role: Role::LabNode,
             heartbeat_mode: Some(self.mode.into()),
             kernel_version: self.release,
-            cluster: cluster.map(setup),
             changeable_faults: true,
-            fast_clock: self.clock_file.clone().map(ClockSource::Shared),
             has_private_network: true,
-            log: Some(lab_dir.node_path(node, "log")),
-            has_json_log: self.log_format == LogFormat::Json,
+            log_format: self.log_format,
             trace: self.trace,
+            ..NodeConfig::default()
+        };
+        DaemonConfig {
+            node: node_config,
+            cluster: cluster.map(setup),
+            fast_clock: self.clock_file.clone().map(ClockSource::Shared),
+            log: Some(lab_dir.node_path(node, "log")),
             ..DaemonConfig::default()
         }
     }

@@ -462,12 +462,14 @@ mod tests {
 
     use super::*;
     use crate::daemon::log::Log;
-    use crate::daemon::monitor::MonitorConfig;
+    use crate::daemon::monitor::Handles;
+    use crate::daemon_config::NodeConfig;
 
     #[test]
     fn requests_are_answered_if_input_ends_while_a_line_is_queued() {
         let log = Log::discard();
-        let monitor = Monitor::new(&Config::default(), Vec::new(), MonitorConfig::default(), log);
+        let monitor =
+            Monitor::new(&Config::default(), Vec::new(), &NodeConfig::default(), Handles::default(), log);
         let info = NodeInfo { trees: Vec::new(), since: protocol::Time::default() };
         let stop = ShutdownHandle::default();
         let node = Backend {

@@ -5,7 +5,7 @@ use std::sync::{Arc, Weak};
 use parking_lot::Mutex;
 use uo2cb_blockio::{Device, FaultClock, Faulty, Script};
 
-use super::DiskConfig;
+use crate::daemon_config::NodeConfig;
 
 #[derive(Debug)]
 pub(super) struct DiskFaults {
@@ -20,9 +20,9 @@ struct FaultState {
 }
 
 impl DiskFaults {
-    pub(super) fn new(config: &DiskConfig) -> Self {
-        let state = FaultState { script: config.faults.clone(), disks: Vec::new() };
-        Self { changeable: config.changeable, state: Mutex::new(state) }
+    pub(super) fn new(config: &NodeConfig) -> Self {
+        let state = FaultState { script: config.disk_fault.clone(), disks: Vec::new() };
+        Self { changeable: config.changeable_faults, state: Mutex::new(state) }
     }
 
     /// The fault script that applies to the next disk to be opened, if any.
@@ -86,7 +86,7 @@ mod tests {
     }
 
     fn disks(changeable: bool) -> (DiskFaults, impl Fn(&DiskFaults) -> Arc<dyn Device>) {
-        let config = DiskConfig { changeable, ..DiskConfig::default() };
+        let config = NodeConfig { changeable_faults: changeable, ..NodeConfig::default() };
         (DiskFaults::new(&config), |all: &DiskFaults| all.wrap(Arc::new(MemDisk::new("m", 512, 4096)), None))
     }
 

@@ -37,23 +37,10 @@ use super::failpoint;
 use super::fast_clock_activity::Activity;
 use super::log::Log;
 use super::threads::{self, ThreadKind};
+use crate::daemon_config::NodeConfig;
 use crate::device::clock_claim;
 use crate::device::generation_lock::{GenerationLock, Generations};
 use crate::error::errno;
-
-#[derive(Clone, Debug, Default)]
-pub(crate) struct DiskConfig {
-    /// Accept only block devices, as the kernel does.
-    pub(crate) strict: bool,
-    pub(crate) faults: Option<Script>,
-    pub(crate) changeable: bool,
-    /// Whether a node on a fast clock accepts loop devices. This is safe in a sandbox that has reserved the
-    /// backing files for nodes on the same clock.
-    pub(crate) private_loop_devices: bool,
-    /// The directory of the control socket. Lab sandboxes listen there for requests to start a [proxy
-    /// thread](region_pid_proxy).
-    pub(crate) runtime_dir: Option<PathBuf>,
-}
 
 /// A region's device and the reservation that keeps other regions out of its slots.
 struct RegionDisk {
@@ -67,7 +54,7 @@ struct RegionDisk {
 }
 
 pub(crate) struct Disks {
-    config: DiskConfig,
+    config: NodeConfig,
     disk_faults: DiskFaults,
     log: Log,
     activity: Option<Arc<Activity>>,
@@ -89,7 +76,7 @@ struct DiskThreads {
 
 impl Disks {
     pub(crate) fn new(
-        config: DiskConfig,
+        config: NodeConfig,
         log: Log,
         activity: Option<Arc<Activity>>,
         events: Weak<dyn DiskEvents>,
@@ -149,7 +136,7 @@ impl Disks {
             failpoint::hit("open");
             let Some(events) = disks.events.upgrade() else { return };
             let (task, queue) =
-                Task::new(&request.region, disks.config.runtime_dir.clone(), disks.log.clone());
+                Task::new(&request.region, disks.config.runtime_dir().map(PathBuf::from), disks.log.clone());
             let opened = disks.open_blocking(disk, &request, queue);
             task.rename_thread();
             events.disk_event(disk, DiskResult::Opened(opened));
@@ -170,7 +157,7 @@ impl Disks {
         request: &OpenRequest,
         task: Sender<PidRead>,
     ) -> Result<DiskInfo, Refusal> {
-        let (device, _opening) = open::device(request, self.config.strict, &self.log)?;
+        let (device, _opening) = open::device(request, self.config.block_devices_only, &self.log)?;
         open::check_volume_uuid(&*device, &request.region)?;
         self.events.upgrade().ok_or(Refusal::ShuttingDown)?.before_heartbeat(
             disk,
@@ -219,7 +206,7 @@ impl Disks {
     fn claim_for_clock(&self, device: &dyn Device, extent: &Extent, generation: u64) -> Result<(), Refusal> {
         let Some(file) = device.descriptor() else { return Ok(()) };
         let Some(activity) = &self.activity else { return clock_claim::claim(file, None) };
-        let is_private = || self.config.private_loop_devices && loop_device::is_loop_device(file);
+        let is_private = || self.config.has_private_loop_devices() && loop_device::is_loop_device(file);
         if device.info().kind != Kind::File && !is_private() {
             return Err(Refusal::FastClockDevice);
         }
@@ -264,7 +251,7 @@ impl Disks {
 
     /// Gives the disks that are opened from now on the faults that the node was started with.
     pub(crate) fn restore_faults(&self) {
-        self.disk_faults.set_for_new_disks(self.config.faults.clone());
+        self.disk_faults.set_for_new_disks(self.config.disk_fault.clone());
     }
 
     /// After the fast clock has jumped, ends the injected delays whose time is now up.

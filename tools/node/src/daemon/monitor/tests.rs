@@ -13,7 +13,9 @@ use super::*;
 
 fn monitor() -> Arc<Monitor> {
     let log = Log::discard();
-    let monitor = Monitor::new(&Config::default(), Vec::new(), MonitorConfig::default(), log).unwrap();
+    let monitor =
+        Monitor::new(&Config::default(), Vec::new(), &NodeConfig::default(), Handles::default(), log)
+            .unwrap();
     let tree = tree(&monitor);
     tree.write("cluster/heartbeat_mode", "user").unwrap();
     tree.mkdir("cluster/c").unwrap();

@@ -28,6 +28,7 @@ use super::fence::{self, FenceHook};
 use super::log::Log;
 use super::mailbox::Mailbox;
 use super::threads::{self, ThreadKind};
+use crate::daemon_config::NodeConfig;
 use crate::error::errno;
 use uo2cb_sys::escape::strip_errno;
 
@@ -76,15 +77,14 @@ pub(crate) struct Sockets {
 }
 
 impl Sockets {
-    /// Creates the interface without opening a socket. `private_network` is true if all nodes in this node's
-    /// network are known to use the same clock.
+    /// Creates the interface without opening a socket.
     pub(crate) fn new(
         log: Log,
         activity: Option<Arc<Activity>>,
-        private_network: bool,
+        config: &NodeConfig,
         owner: Weak<dyn NetEvents>,
     ) -> Self {
-        let loopback_only = activity.is_some() && !private_network;
+        let loopback_only = activity.is_some() && !config.has_private_network;
         let jobs = Arc::default();
         let listening = Arc::default();
         let open = Arc::default();

@@ -1,24 +1,23 @@
 //! Returns a running node to the state in which it was started.
 
 use crossbeam_channel::{Receiver, Select};
-use uo2cb_control::CallFault;
 use uo2cb_core::Config;
 
 use super::{LOG_FLUSH_TIMEOUT, Node};
 use crate::daemon::reset_request::ResetReply;
+use crate::daemon_config::NodeConfig;
 use crate::mirror::Mirror;
 
 /// The options that a reset applies again, and the requests to do so.
 pub(super) struct Resets {
     pub(super) requests: Receiver<ResetReply>,
-    pub(super) config: Config,
-    pub(super) heartbeat_mode: Option<String>,
-    pub(super) call_faults: Vec<CallFault>,
+    pub(super) engine_config: Config,
+    pub(super) config: NodeConfig,
 }
 
 impl<M: Mirror> Node<M> {
     /// Carries out `reset` requests until a shutdown is requested. `set_up` creates the initial cluster, if there is
-    /// one. Returns immediately if the node does not [allow resets](super::Builder::allow_reset).
+    /// one. Returns immediately if the node does not allow resets.
     #[doc(hidden)]
     pub fn serve_resets(&self, set_up: impl Fn() -> Result<(), String>) {
         self.mark_started();
@@ -42,9 +41,9 @@ impl<M: Mirror> Node<M> {
     }
 
     fn reset(&self, resets: &Resets, set_up: impl Fn() -> Result<(), String>) -> Result<(), String> {
-        let emptied = self.monitor.reset(&resets.config).map_err(|timeout| timeout.to_string());
+        let emptied = self.monitor.reset(&resets.engine_config).map_err(|timeout| timeout.to_string());
         let configured = emptied.and_then(|()| {
-            if let Some(mode) = &resets.heartbeat_mode {
+            if let Some(mode) = &resets.config.heartbeat_mode {
                 self.write("cluster/heartbeat_mode", mode).map_err(|refusal| refusal.to_string())?;
             }
             set_up()
@@ -52,7 +51,7 @@ impl<M: Mirror> Node<M> {
 
         // Add the rules last. A call that one of them blocks would keep the kernel from updating its caches.
         self.monitor.wait_for_mounts().map_err(|timeout| timeout.to_string())?;
-        self.monitor.add_call_faults(resets.call_faults.clone())?;
+        self.monitor.add_call_faults(resets.config.call_faults.clone())?;
         configured
     }
 }

@@ -66,13 +66,13 @@ impl ProcessNode {
         if let Some((Fallback::Shadow, dir)) = &fallback {
             let shadow = dir.path().join(SHADOW_DIR);
             std::fs::create_dir(&shadow).map_err(failed)?;
-            config.use_shadow(&shadow);
+            config.node.shadow = Some(shadow);
         } else {
             prepare_mount_points(num, &trees)?;
-            config.mount_on(&trees)?;
+            config.node.mount_on(&trees)?;
             // Allow other users to access the mount, because commands on a node may run as any user. The
             // host's other users are still kept out by the permissions of the lab directory.
-            config.allow_other = mountpoint::has_mount_right();
+            config.node.allow_other = mountpoint::has_mount_right();
         }
 
         // The node's standard error goes to the supervisor's log. The node also writes its final error to its

@@ -12,6 +12,7 @@ use parking_lot::Mutex;
 use rustix::net::Shutdown;
 use rustix::process::{Pid, Signal};
 use uo2cb_control::{FenceRecord, listen};
+use uo2cb_core::View;
 use uo2cb_node::FenceAction;
 use uo2cb_node::daemon_config::DaemonConfig;
 use uo2cb_process::daemonize::{Report, node_arguments};
@@ -77,7 +78,7 @@ impl VmNode {
         snapshot: &Snapshot,
         mount_point: Option<PathBuf>,
         files: Vec<(PathBuf, String)>,
-        config: DaemonConfig,
+        mut config: DaemonConfig,
         on_change: StateCallback,
     ) -> Result<(Self, Option<UnixDatagram>), CommandError> {
         let failed = |error: io::Error| start_error(num, &error);
@@ -95,8 +96,10 @@ impl VmNode {
         let pid = vm.pid();
         let agent_socket = lab_dir.runtime_dir().join(format!("{pid}.agent"));
 
-        let config =
-            DaemonConfig { dir: tree, kernel: true, fence: FenceAction::Reboot, allow_other: true, ..config };
+        config.kernel = true;
+        config.node.mount_points = vec![(View::Config, tree)];
+        config.node.allow_other = true;
+        config.node.fence = FenceAction::Reboot;
         let task = Self::daemon_task(lab_dir, num, &config);
         let identity = Identity {
             hostname: Some(format!("n{num}")),

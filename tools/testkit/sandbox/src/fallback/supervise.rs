@@ -109,14 +109,12 @@ impl Node {
     }
 
     fn start_daemon(&self, sandbox: &Sandbox, config: &DaemonConfig) -> Result<Pid, CommandError> {
-        let mut config = DaemonConfig {
-            accepts_any_address: sandbox.net == Net::Private,
-            log: Some(sandbox.log.path.clone()),
-            ..config.clone()
-        };
+        let mut config = config.clone();
+        config.log = Some(sandbox.log.path.clone());
+        config.node.accepts_any_address = sandbox.net == Net::Private;
         match &self.trees {
-            Trees::Shadow(dir) => config.use_shadow(dir),
-            Trees::Mounted(points) => config.mount_on(points)?,
+            Trees::Shadow(dir) => config.node.shadow = Some(dir.clone()),
+            Trees::Mounted(points) => config.node.mount_on(points)?,
         }
 
         let program =

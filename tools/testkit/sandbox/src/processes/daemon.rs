@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use rustix::process::{Pid, Signal, WaitOptions, WaitStatus, kill_process, waitpid};
 use uo2cb_control::{Client, FenceRecord, sockets_in};
+use uo2cb_core::View;
 use uo2cb_node::SELF_FENCE_STATUS;
 use uo2cb_node::daemon_config::{DaemonConfig, Mounting};
 use uo2cb_process::{daemonize, parent_death};
@@ -30,20 +31,18 @@ const LOG_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Returns once the daemon has mounted its trees.
 pub(crate) fn start(program: &Path, config: &DaemonConfig, log: &Path) -> Result<Pid, CommandError> {
-    let config = DaemonConfig {
-        dir: CONFIG.into(),
-        sysfs: Some(SYSFS.into()),
-        debugfs: Some(DEBUGFS.into()),
-        mounting: Mounting::Private,
-        allow_other: true,
-        other_subsystems: configfs_passthrough::names(),
-        log: config.log.clone().or_else(|| Some(log.into())),
-        ..config.clone()
-    };
+    let mut config = config.clone();
+    config.log.get_or_insert_with(|| log.into());
+    config.node.mount_points =
+        vec![(View::Config, CONFIG.into()), (View::Sysfs, SYSFS.into()), (View::Debugfs, DEBUGFS.into())];
+    config.node.mounting = Mounting::Private;
+    config.node.allow_other = true;
+    config.node.other_subsystems = configfs_passthrough::names();
+
     let pid =
         launch(Command::new(daemonize::runnable_exe(program.to_owned())).envs([RUNTIME_DIR_ENV]), &config)?;
 
-    configfs_passthrough::bind_subsystems(&config.other_subsystems, Path::new(CONFIG))
+    configfs_passthrough::bind_subsystems(&config.node.other_subsystems, Path::new(CONFIG))
         .map_err(|error| sandbox_error("cannot mount the host's other configfs subsystems", error))?;
     Ok(pid)
 }

@@ -106,8 +106,7 @@ pub(crate) fn build(sandbox: &Sandbox, disks: &[Disk], program: &Path) -> io::Re
         mount_bind(root.join("run/lock"), root.join("var/lock"))?;
     }
 
-    let has_legacy_link =
-        !matches!(&sandbox.trees, TreeSource::Start { daemon, .. } if daemon.heartbeat_mode.is_none());
+    let has_legacy_link = !matches!(&sandbox.trees, TreeSource::Start { daemon, .. } if daemon.node.mainline);
     proc_and_sys::set_up_sys(root, has_legacy_link, &mounts).map_err(with_path(Path::new("/sys")))?;
 
     let shm = if let TreeSource::Mounted { shm, .. } = &sandbox.trees { shm.as_ref() } else { None };
