@@ -8,6 +8,7 @@ use std::time::Duration;
 use rustix::process::Pid;
 use uo2cb::{Builder, LogFormat, LogTarget, Node, ShutdownHandle};
 use uo2cb_fast_clock::{FastClock, Waiter};
+use uo2cb_node::LogErrorHook;
 use uo2cb_node::daemon_config::{ClockSource, DaemonConfig, Owner, Role};
 use uo2cb_process::log_file::{STDERR, open_log};
 use uo2cb_process::sd_notify::notify_ready;
@@ -47,7 +48,7 @@ struct NodeLog {
 impl Daemon {
     /// Call [`uo2cb_node::dedicate_process`] first, while this process has only one thread.
     pub(super) fn run_in_foreground(self) -> Result<(), CommandError> {
-        let started = self.start()?;
+        let started = self.start(None)?;
         notify_ready();
         self.finish(started.node, None);
         Ok(())
@@ -57,14 +58,15 @@ impl Daemon {
     pub(super) fn run_in_background(mut self) -> Result<(), CommandError> {
         uo2cb_node::dedicate_process();
         let start = || {
-            if self.0.node.role == Role::LabNode {
-                uo2cb_node::on_log_error(daemonize::log_error_reporter()?);
-            }
+            let on_log_error = match self.0.node.role {
+                Role::LabNode => Some(LogErrorHook(Box::new(daemonize::log_error_reporter()?))),
+                _ => None,
+            };
             // Duplicate standard error now, because it is redirected once the daemon is ready.
             let stderr =
                 if self.0.node.role == Role::Run { Some(open_log(Path::new(STDERR))?) } else { None };
 
-            let daemonize::Ready { node, text, log } = self.start()?;
+            let daemonize::Ready { node, text, log } = self.start(on_log_error)?;
             self.0.cluster.iter_mut().for_each(cluster_setup::make_paths_absolute);
             Ok(daemonize::Ready { node: (self, node, stderr), text, log })
         };
@@ -109,8 +111,10 @@ impl Daemon {
     }
 
     /// Starts the node in this process, and returns when its trees and its cluster are ready.
-    fn start(&self) -> Result<daemonize::Ready<Node>, CommandError> {
-        self.install_process_hooks();
+    fn start(&self, on_log_error: Option<LogErrorHook>) -> Result<daemonize::Ready<Node>, CommandError> {
+        if let Some(failpoint) = &self.0.panic_at {
+            uo2cb_node::panic_at(failpoint);
+        }
         let consumer_timeout = self.consumer_timeout()?;
 
         let socket = uo2cb_control::new_socket()
@@ -119,7 +123,8 @@ impl Daemon {
         let log = self.open_node_log(&socket)?;
         let clock = self.open_clock(&socket)?;
 
-        let mut builder: Builder = self.0.builder().control(&socket).log(log.target, self.0.node.log_format);
+        let builder: Builder = self.0.builder(uo2cb_lan::sandbox_network::claim, on_log_error);
+        let mut builder = builder.control(&socket).log(log.target, self.0.node.log_format);
         if let Some(clock) = &clock {
             builder = builder.clock(clock);
         }
@@ -140,17 +145,6 @@ impl Daemon {
                 self.remove_own_clock(clock.as_ref());
                 Err(error)
             }
-        }
-    }
-
-    /// Applies the settings that belong to the whole process instead of the node's builder.
-    fn install_process_hooks(&self) {
-        if let Some(failpoint) = &self.0.panic_at {
-            uo2cb_node::panic_at(failpoint);
-        }
-        uo2cb_node::on_missing_address(uo2cb_lan::sandbox_network::claim);
-        if self.0.node.accepts_any_address {
-            uo2cb_node::accept_missing_address();
         }
     }
 

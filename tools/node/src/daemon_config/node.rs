@@ -41,7 +41,8 @@ pub struct NodeConfig {
     #[serde(with = "encoding")]
     pub kernel_version: Release,
     pub block_devices_only: bool,
-    /// Whether the local node may have an address that the host lacks.
+    /// Whether the local node may have an address that the host lacks. No peer can reach such a node. This is for a
+    /// sandbox that cannot have a network of its own.
     pub accepts_any_address: bool,
 
     #[serde(with = "encoding")]

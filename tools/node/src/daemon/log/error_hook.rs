@@ -1,20 +1,12 @@
 //! Tells the program that a log is incomplete, which the log itself may be unable to say.
 
-use parking_lot::Mutex;
+use std::fmt;
 
-type Hook = Box<dyn FnOnce(&str) + Send>;
+/// A function that gets the reason when a write to the log first fails. It runs on the log's writer thread.
+pub struct LogErrorHook(pub Box<dyn FnOnce(&str) + Send>);
 
-static HOOK: Mutex<Option<Hook>> = Mutex::new(None);
-
-/// Sets a function to call with the reason when a log write first fails. The setting applies to all nodes of
-/// this process. The function runs on the log's writer thread.
-pub fn on_log_error(hook: impl FnOnce(&str) + Send + 'static) {
-    *HOOK.lock() = Some(Box::new(hook));
-}
-
-pub(super) fn report(why: &str) {
-    let hook = HOOK.lock().take();
-    if let Some(hook) = hook {
-        hook(why);
+impl fmt::Debug for LogErrorHook {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("LogErrorHook")
     }
 }

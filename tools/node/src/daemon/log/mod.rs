@@ -37,6 +37,7 @@ use uo2cb_sys::escape::escape_path;
 use uo2cb_sys::procfs::fd_path;
 
 pub(crate) use self::embedder_sink::LogCallback;
+use self::error_hook::LogErrorHook;
 pub(crate) use self::fields::{cause, edge, fields};
 use self::fields::{daemon_event_details, details};
 use self::rate_limit::{Limit, summary};
@@ -171,6 +172,13 @@ impl Log {
             Some(queues)
         };
         Ok(Self { queues, recent_errors: Arc::default(), clock })
+    }
+
+    /// Reports the first failed write to the primary destination. Call this before anything is logged.
+    pub(crate) fn on_error(&self, hook: LogErrorHook) {
+        if let Some(queues) = &self.queues {
+            *queues.all[0].state.on_error.lock() = Some(hook);
+        }
     }
 
     pub(crate) fn clock(&self) -> Option<&FastClock> {

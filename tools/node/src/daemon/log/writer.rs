@@ -22,6 +22,7 @@ use uo2cb_fast_clock::{FastClock, unix_now};
 use uo2cb_protocol::{LogLine, make, utc};
 use uo2cb_sys::escape::{escape_path, strip_errno};
 
+use super::error_hook::LogErrorHook;
 use super::file;
 use super::rate_limit::{Limit, summary};
 use crate::daemon::failpoint;
@@ -83,6 +84,8 @@ pub(super) struct WriterState {
     pub(super) reopen: Mutex<Option<PathBuf>>,
     /// Why the last write failed.
     pub(super) error: Mutex<Option<String>>,
+    /// Taken and called when a write first fails.
+    pub(super) on_error: Mutex<Option<LogErrorHook>>,
     /// The source of the timestamps, or `None` for real time.
     pub(super) clock: Option<FastClock>,
     /// The writer's thread ID, which a self-fence uses to raise the writer's priority. It is 0 until the
@@ -284,7 +287,10 @@ impl Writer<'_> {
             self.state.unwritten.fetch_sub(messages, Ordering::Relaxed);
         } else {
             let error = self.out.error.take().as_ref().map(strip_errno);
-            super::error_hook::report(error.as_deref().unwrap_or("short write"));
+            let on_error = self.state.on_error.lock().take();
+            if let Some(LogErrorHook(report)) = on_error {
+                report(error.as_deref().unwrap_or("short write"));
+            }
             *self.state.error.lock() = error;
             self.count_dropped(messages);
         }

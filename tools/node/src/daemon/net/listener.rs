@@ -2,8 +2,7 @@
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4, TcpListener, TcpStream};
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
 use parking_lot::Mutex;
 use rustix::net::{AddressFamily, Shutdown, SocketFlags, SocketType, socket_with, sockopt};
@@ -11,21 +10,8 @@ use uo2cb_core::nodeman::Address;
 
 use crate::daemon::fence;
 
-static ADD_ADDRESS: OnceLock<fn(Ipv4Addr) -> bool> = OnceLock::new();
-
-/// Sets a function to call when no network interface has the local node's address. The function returns
-/// whether it has added the address. The setting applies to all nodes of this process.
-pub fn on_missing_address(add: fn(Ipv4Addr) -> bool) {
-    ADD_ADDRESS.get_or_init(|| add);
-}
-
-static ACCEPTS_MISSING_ADDRESS: AtomicBool = AtomicBool::new(false);
-
-/// Lets all nodes of this process listen on an address that the host does not have. No peer can reach such a node.
-/// This is for a sandbox that cannot have a network of its own.
-pub fn accept_missing_address() {
-    ACCEPTS_MISSING_ADDRESS.store(true, Ordering::Relaxed);
-}
+/// Called when no network interface has the local node's address. Returns whether it has added the address.
+pub(crate) type AddAddress = fn(Ipv4Addr) -> bool;
 
 fn listen_on_missing_address(address: SocketAddrV4) -> io::Result<TcpListener> {
     let socket = socket_with(AddressFamily::INET, SocketType::STREAM, SocketFlags::CLOEXEC, None)?;
@@ -38,10 +24,18 @@ fn listen_on_missing_address(address: SocketAddrV4) -> io::Result<TcpListener> {
 }
 
 /// The listening socket. The monitor can shut it down even while the network thread is accepting from it.
-#[derive(Debug, Default)]
-pub(super) struct ListenSocket(Mutex<Option<Arc<TcpListener>>>);
+#[derive(Debug)]
+pub(super) struct ListenSocket {
+    socket: Mutex<Option<Arc<TcpListener>>>,
+    on_missing_address: Option<AddAddress>,
+    accepts_any_address: bool,
+}
 
 impl ListenSocket {
+    pub(super) fn new(on_missing_address: Option<AddAddress>, accepts_any_address: bool) -> Self {
+        Self { socket: Mutex::new(None), on_missing_address, accepts_any_address }
+    }
+
     pub(super) fn bind(&self, address: Address, port: u16) -> io::Result<Arc<TcpListener>> {
         self.shut_down();
         let address = Ipv4Addr::from(address.0);
@@ -49,10 +43,10 @@ impl ListenSocket {
             Ok(socket) => socket,
             Err(error) => {
                 let is_missing = error.kind() == io::ErrorKind::AddrNotAvailable;
-                let is_added = is_missing && ADD_ADDRESS.get().is_some_and(|add| add(address));
+                let is_added = is_missing && self.on_missing_address.is_some_and(|add| add(address));
                 if is_added {
                     TcpListener::bind((address, port))?
-                } else if is_missing && ACCEPTS_MISSING_ADDRESS.load(Ordering::Relaxed) {
+                } else if is_missing && self.accepts_any_address {
                     listen_on_missing_address(SocketAddrV4::new(address, port))?
                 } else {
                     return Err(error);
@@ -62,13 +56,13 @@ impl ListenSocket {
 
         socket.set_nonblocking(true)?;
         let socket = Arc::new(socket);
-        *self.0.lock() = Some(Arc::clone(&socket));
+        *self.socket.lock() = Some(Arc::clone(&socket));
         Ok(socket)
     }
 
     /// Refuses new connections and frees the port.
     pub(super) fn shut_down(&self) {
-        if let Some(socket) = self.0.lock().take() {
+        if let Some(socket) = self.socket.lock().take() {
             let _ = rustix::net::shutdown(&socket, Shutdown::Both);
         }
     }
@@ -78,7 +72,7 @@ impl fence::FenceHook for ListenSocket {
     fn cut_off(&self) {
         // A fence must not wait for the lock. If another thread is binding or shutting down the socket just
         // now, the socket stays open until the process exits.
-        if let Some(socket) = self.0.try_lock().and_then(|mut socket| socket.take()) {
+        if let Some(socket) = self.socket.try_lock().and_then(|mut socket| socket.take()) {
             let _ = rustix::net::shutdown(&socket, Shutdown::Both);
         }
     }

@@ -21,8 +21,8 @@ use uo2cb_core::nodeman::Address;
 use uo2cb_core::{Caller, Errno, FenceReason, RequestId};
 
 use self::connection::OpenConnections;
+pub(crate) use self::listener::AddAddress;
 use self::listener::ListenSocket;
-pub use self::listener::{accept_missing_address, on_missing_address};
 use super::fast_clock_activity::Activity;
 use super::fence::{self, FenceHook};
 use super::log::Log;
@@ -82,11 +82,12 @@ impl Sockets {
         log: Log,
         activity: Option<Arc<Activity>>,
         config: &NodeConfig,
+        on_missing_address: Option<AddAddress>,
         owner: Weak<dyn NetEvents>,
     ) -> Self {
         let loopback_only = activity.is_some() && !config.has_private_network;
         let jobs = Arc::default();
-        let listening = Arc::default();
+        let listening = Arc::new(ListenSocket::new(on_missing_address, config.accepts_any_address));
         let open = Arc::default();
         fence::register(&jobs);
         fence::register(&open);

@@ -58,7 +58,7 @@ impl Fixture {
         let (send, events) = unbounded();
         let owner = Arc::new(Recorder(send, std::sync::OnceLock::new()));
         let weak = Arc::downgrade(&owner) as Weak<dyn NetEvents>;
-        let sockets = Sockets::new(Log::discard(), None, &NodeConfig::default(), weak);
+        let sockets = Sockets::new(Log::discard(), None, &NodeConfig::default(), None, weak);
         Self { sockets, events, owner }
     }
 
