@@ -27,16 +27,16 @@ pub struct DirectFile {
 }
 
 impl DirectFile {
-    /// Opens the block device or regular file at `path`, following symlinks. If `strict` is set, only a block
-    /// device is accepted. Opening a device can be slow.
+    /// Opens the block device or regular file at `path`, following symlinks. If `block_devices_only` is set, only a
+    /// block device is accepted. Opening a device can be slow.
     ///
     /// Any other type of file is rejected without being opened. So the call never blocks on a FIFO or rewinds
     /// a tape.
     ///
     /// # Errors
     /// See [`OpenError`].
-    pub fn open(path: &Path, strict: bool) -> Result<Self, OpenError> {
-        Self::open_fd(&open_path_fd(path)?, strict, OFlags::RDWR)
+    pub fn open(path: &Path, block_devices_only: bool) -> Result<Self, OpenError> {
+        Self::open_fd(&open_path_fd(path)?, block_devices_only, OFlags::RDWR)
     }
 
     /// Like [`open`](Self::open), but opens the disk read-only, so every write fails.
@@ -61,15 +61,15 @@ impl DirectFile {
     pub fn open_descriptor(
         holder: Holder,
         descriptor: i32,
-        strict: bool,
+        block_devices_only: bool,
         substitute: impl FnOnce(BorrowedFd<'_>) -> Option<PathBuf>,
     ) -> Result<Self, DescriptorError> {
         let duplicate =
             holder.duplicate(descriptor).map_err(|error| DescriptorError { error, open_on: None })?;
 
         let opened = match duplicate.same_user.then(|| substitute(duplicate.fd.as_fd())).flatten() {
-            Some(path) => Self::open(&path, strict),
-            None => Self::open_duplicate(&duplicate, strict),
+            Some(path) => Self::open(&path, block_devices_only),
+            None => Self::open_duplicate(&duplicate, block_devices_only),
         };
         opened.map_err(|error| {
             let open_on = link_target(&proc_fd_link(&duplicate.fd));
@@ -77,7 +77,7 @@ impl DirectFile {
         })
     }
 
-    fn open_duplicate(duplicate: &DuplicatedFd, strict: bool) -> Result<Self, OpenError> {
+    fn open_duplicate(duplicate: &DuplicatedFd, block_devices_only: bool) -> Result<Self, OpenError> {
         // Reject an empty file from another user, because it may be in /proc or a similar file system. Such
         // files report size 0 and act with the credentials of the process that opens them. Reopening one
         // would let that user act with the privileges of this process.
@@ -88,10 +88,10 @@ impl DirectFile {
             return Err(OpenError::NotADisk);
         }
 
-        Self::open_fd(&duplicate.fd, strict, OFlags::RDWR)
+        Self::open_fd(&duplicate.fd, block_devices_only, OFlags::RDWR)
     }
 
-    fn open_fd(fd: &OwnedFd, strict: bool, access: OFlags) -> Result<Self, OpenError> {
+    fn open_fd(fd: &OwnedFd, block_devices_only: bool, access: OFlags) -> Result<Self, OpenError> {
         let stat = fstat(fd)?;
         let link = proc_fd_link(fd);
 
@@ -101,7 +101,7 @@ impl DirectFile {
                 let info = block_device_info(&file, stat.st_rdev)?;
                 Ok(Self { file, info })
             }
-            FileType::RegularFile if strict => Err(OpenError::RegularFile),
+            FileType::RegularFile if block_devices_only => Err(OpenError::RegularFile),
             FileType::RegularFile => Self::open_regular_file(&link, access),
             _ => Err(OpenError::NotADisk),
         }

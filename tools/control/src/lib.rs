@@ -44,4 +44,4 @@ pub const PROTOCOL: u32 = 1;
 /// The longest line that the daemon accepts.
 pub const MAX_LINE_BYTES: usize = 4096;
 /// Default time within which a client must acknowledge an event to avoid being disconnected.
-pub const DEFAULT_ACK_TIMEOUT: Duration = Duration::from_secs(2);
+pub const DEFAULT_CONSUMER_TIMEOUT: Duration = Duration::from_secs(2);

@@ -100,7 +100,7 @@ impl LabConfig {
             heartbeat_on_mount: local && settings.global != Some(true) && self.heartbeat_mode == "disk",
             mount_point: self.mount.then(|| volume::MOUNT_POINT.into()),
             log_format: self.log_format,
-            release: self.release,
+            kernel_version: self.kernel_version,
             trace: self.trace,
             clock_file: if self.fast { Some(lab_dir.clock_file()) } else { None },
             regions,
@@ -127,7 +127,7 @@ pub(crate) struct LabLayout {
     /// Where the VMs mount the lab's volume.
     pub(crate) mount_point: Option<PathBuf>,
     pub(crate) log_format: LogFormat,
-    release: Release,
+    kernel_version: Release,
     trace: bool,
     clock_file: Option<PathBuf>,
     regions: Vec<(String, Option<PathBuf>)>,
@@ -164,7 +164,7 @@ impl LabLayout {
         let node_config = NodeConfig {
             role: Role::LabNode,
             heartbeat_mode: Some(self.mode.into()),
-            kernel_version: self.release,
+            kernel_version: self.kernel_version,
             changeable_faults: true,
             has_private_network: true,
             log_format: self.log_format,

@@ -46,7 +46,7 @@ pub struct LabConfig {
     /// The format of the nodes' logs.
     pub log_format: LogFormat,
     /// The kernel version whose behavior the nodes emulate.
-    pub release: Release,
+    pub kernel_version: Release,
     /// Whether the nodes log every operation on the file systems that they serve.
     pub trace: bool,
     /// Whether the lab runs on a clock that skips idle time.

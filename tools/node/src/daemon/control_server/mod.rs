@@ -80,7 +80,7 @@ impl Server {
         info: NodeInfo,
         stop: ShutdownHandle,
         resets: ResetPolicy,
-        ack_timeout: Duration,
+        consumer_timeout: Duration,
     ) -> io::Result<Self> {
         let state = Arc::new(State { waker: Waker::new()?, phase: Mutex::new(Phase::Open) });
         let listener = listen(path)?;
@@ -92,7 +92,7 @@ impl Server {
         fence::register(&listener);
 
         let mut server = Self { path: path.to_owned(), state: Arc::clone(&state), thread: None };
-        let node = Backend { monitor: Arc::clone(monitor), info, stop, resets, ack_timeout };
+        let node = Backend { monitor: Arc::clone(monitor), info, stop, resets, consumer_timeout };
         let work = move || serve(listener, &node, &state);
         server.thread = Some(threads::spawn("control", ThreadKind::Monitor, work)?);
         Ok(server)

@@ -33,7 +33,7 @@ pub(super) struct Backend {
     pub(super) info: NodeInfo,
     pub(super) stop: ShutdownHandle,
     pub(super) resets: ResetPolicy,
-    pub(super) ack_timeout: Duration,
+    pub(super) consumer_timeout: Duration,
 }
 
 pub(super) const MAX_PERSISTENT_CLIENTS: usize = 64;
@@ -307,7 +307,7 @@ impl Session {
         let options = SubscriptionOptions {
             region: region.as_deref(),
             priority,
-            ack_timeout: Some(node.ack_timeout),
+            ack_timeout: Some(node.consumer_timeout),
             ..SubscriptionOptions::default()
         };
         let clock = node.monitor.fast_clock().cloned();
@@ -318,7 +318,7 @@ impl Session {
                 Arc::clone(&self.out),
                 region.is_none(),
                 clock.clone(),
-                node.ack_timeout,
+                node.consumer_timeout,
             )),
             Box::new(move |result| {
                 let line = match (&result, name) {
@@ -477,7 +477,7 @@ mod tests {
             info,
             stop,
             resets: ResetPolicy::default(),
-            ack_timeout: Duration::MAX,
+            consumer_timeout: Duration::MAX,
         };
 
         for end in ["", "\n"] {

@@ -27,8 +27,11 @@ struct PendingSample {
 }
 
 impl StarvationCheck {
-    pub(super) fn new(pid: u32, ack_timeout: Duration) -> Self {
-        Self { timeout: Some(AdaptiveTimeout::new(WaitTarget::Process(pid), ack_timeout)), pending: None }
+    pub(super) fn new(pid: u32, consumer_timeout: Duration) -> Self {
+        Self {
+            timeout: Some(AdaptiveTimeout::new(WaitTarget::Process(pid), consumer_timeout)),
+            pending: None,
+        }
     }
 
     /// Returns how much longer to wait for the client, or `None` if it is hung. Never blocks.

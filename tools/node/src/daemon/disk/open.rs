@@ -44,7 +44,7 @@ static OPENS: OpenQueue = OpenQueue::new(MAX_CONCURRENT_OPENS, STALL_TIMEOUT);
 /// permit counts towards `MAX_CONCURRENT_OPENS` until it is dropped.
 pub(super) fn device(
     request: &OpenRequest,
-    strict: bool,
+    block_devices_only: bool,
     log: &Log,
 ) -> Result<(Arc<dyn Device>, OpenPermit<'static>), Refusal> {
     let OpenRequest { caller, descriptor, .. } = *request;
@@ -86,7 +86,7 @@ pub(super) fn device(
 
     let holder = Holder { thread: caller.pid, uid: caller.uid };
     let image = |file: BorrowedFd<'_>| file_disk::image_behind(caller.pid, file);
-    let file = DirectFile::open_descriptor(holder, descriptor, strict, image).map_err(|why| {
+    let file = DirectFile::open_descriptor(holder, descriptor, block_devices_only, image).map_err(|why| {
         let refusal = match why.error {
             OpenError::BadDescriptor => Refusal::BadDescriptor,
             OpenError::NotADisk | OpenError::RegularFile => Refusal::NotABlockDevice,
@@ -175,11 +175,11 @@ mod tests {
     fn opens_only_disk_descriptors_of_a_visible_caller() {
         let uid = rustix::process::geteuid().as_raw();
         let here = Caller { pid: std::process::id(), uid, gid: 0 };
-        let open = |caller, descriptor, strict| {
+        let open = |caller, descriptor, block_devices_only| {
             let extent = Extent { block_bytes: 512, start_block: 1, blocks: 1 };
             let region = Name::new(b"R").unwrap();
             let wanted = OpenRequest { request: RequestId(1), caller, descriptor, region, extent };
-            device(&wanted, strict, &Log::discard()).map(|(device, _)| device.info().kind)
+            device(&wanted, block_devices_only, &Log::discard()).map(|(device, _)| device.info().kind)
         };
         let file = tempfile::NamedTempFile::new().unwrap();
         let readable = File::open(file.path()).unwrap();

@@ -11,7 +11,7 @@ use uo2cb_sys::error::CommandError;
 use super::artifact_paths::{LAB_SUBDIR, TIMELINE_FILE};
 
 /// The environment variable that sets how long a node waits for a consumer to acknowledge an event.
-const ACK_TIMEOUT_VAR: &str = "UO2CB_CONSUMER_TIMEOUT";
+const CONSUMER_TIMEOUT_VAR: &str = "UO2CB_CONSUMER_TIMEOUT";
 
 pub(crate) fn run_lab_command(lab: &Path, args: &[impl AsRef<OsStr>]) -> Result<(), CommandError> {
     let subcommand = args.first().map_or(Path::new(""), Path::new);
@@ -21,8 +21,8 @@ pub(crate) fn run_lab_command(lab: &Path, args: &[impl AsRef<OsStr>]) -> Result<
 
     // The check's observer may be starved of CPU and acknowledge events late. Raise the acknowledgement
     // timeout, so that the nodes do not disconnect the observer.
-    if std::env::var_os(ACK_TIMEOUT_VAR).is_none_or(|value| value.is_empty()) {
-        command.env(ACK_TIMEOUT_VAR, "60s");
+    if std::env::var_os(CONSUMER_TIMEOUT_VAR).is_none_or(|value| value.is_empty()) {
+        command.env(CONSUMER_TIMEOUT_VAR, "60s");
     }
 
     client::run(command.args(args)).map_err(failed)?.map_err(|failure| {
