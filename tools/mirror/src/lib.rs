@@ -6,12 +6,12 @@
 //! OCFS2 learns which nodes are alive from the kernel's own cluster stack, and that stack reads a heartbeat
 //! disk. The daemon therefore gives the kernel a small private disk for each region in which the local node
 //! is up. The kernel writes its own heartbeat to that disk. The daemon writes synthetic heartbeats for the
-//! peers that [`MirrorState::heartbeats`] chooses, normally those that are up in the tree (see [`SyntheticHeartbeat`]).
+//! peers that `MirrorState::heartbeats` chooses, normally those that are up in the tree (see `SyntheticHeartbeat`).
 //!
 //! Only the tree decides which nodes are alive. The kernel's timeouts are so long that a missed heartbeat or
 //! a lost connection never does.
 //!
-//! [`MirrorState`] makes the decisions. Each kind of I/O that can block has its own thread, so that it delays no other:
+//! `MirrorState` makes the decisions. Each kind of I/O that can block has its own thread, so that it delays no other:
 //!
 //! | Thread | Job |
 //! |---|---|
