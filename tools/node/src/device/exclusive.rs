@@ -36,7 +36,7 @@ impl ExclusiveDevice {
         }
 
         // Without `O_NONBLOCK`, the open could block if the path has been replaced by a FIFO.
-        let image = uo2cb_sys::file_disk::resolve(&path);
+        let image = super::file_disk::resolve(&path);
         let file = OpenOptions::new().read(true).write(true).custom_flags(libc::O_NONBLOCK).open(&image);
         let file =
             file.map_err(|error| CommandError::at(disk, format!("cannot open for writing: {error}")))?;

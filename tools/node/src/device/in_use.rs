@@ -22,11 +22,11 @@ use uo2cb_protocol::{Disk, Node, Status, utc};
 use uo2cb_sys::error::{CommandError, warn};
 use uo2cb_sys::escape::escape_path;
 use uo2cb_sys::hang_detection::parallel_map;
-use uo2cb_sys::{file_disk, procfs, range_lock};
+use uo2cb_sys::{procfs, range_lock};
 
 use super::clock_claim::{self, LIVENESS_WINDOW};
-use super::generation_lock;
 use super::slot_layout::SlotArea;
+use super::{file_disk, generation_lock};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 

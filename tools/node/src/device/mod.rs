@@ -2,6 +2,7 @@
 
 pub mod clock_claim;
 pub mod exclusive;
+pub mod file_disk;
 pub mod format;
 pub(crate) mod generation_lock;
 pub mod in_use;

@@ -21,7 +21,7 @@ pub const START_BLOCK: u64 = 1;
 /// Opens a block device or file read-only. Reads bypass the page cache where possible, because other hosts
 /// write to the disk.
 pub fn open(path: &Path) -> Result<DirectFile, CommandError> {
-    DirectFile::open_to_read(&uo2cb_sys::file_disk::resolve(path)).map_err(|error| match error {
+    DirectFile::open_to_read(&super::file_disk::resolve(path)).map_err(|error| match error {
         OpenError::Failed(errno @ rustix::io::Errno::NOENT)
             if !path.starts_with("/dev") || path.starts_with("/dev/shm") =>
         {

@@ -16,6 +16,7 @@
 //! The tracer does not see the calls that an inherited seccomp listener intercepts. A relative path fails with
 //! ENAMETOOLONG if its absolute form exceeds `PATH_MAX`.
 
+pub mod file_disk;
 #[cfg(any(target_arch = "x86_64", target_arch = "aarch64"))]
 mod ptrace;
 pub mod semaphores;
@@ -47,7 +48,7 @@ pub struct Config {
     pub redirections: Vec<(PathBuf, PathBuf)>,
     /// Where the node's trees really are.
     pub trees: Trees,
-    /// Pairs of the path of a [file disk](uo2cb_sys::file_disk) and its image. Through its own path, an image remains
+    /// Pairs of the path of a [file disk](file_disk) and its image. Through its own path, an image remains
     /// an ordinary file.
     pub disks: Vec<(PathBuf, PathBuf)>,
     /// The directory that records the node's [`semaphores`].

@@ -12,10 +12,11 @@ use uo2cb_core::heartbeat::disk::{DiskInfo, OpenRequest};
 use uo2cb_core::{Errno, Name, Refusal, escape_bytes};
 use uo2cb_sys::mountinfo::{Id, Mounts};
 use uo2cb_sys::procfs::try_proc_is_own;
-use uo2cb_sys::{file_disk, statx};
+use uo2cb_sys::statx;
 
 use super::super::log::Log;
 use super::open_queue::{OpenPermit, OpenQueue};
+use crate::device::file_disk;
 use crate::device::ocfs2::{AreaError, Uuid, volume_uuid};
 use crate::error::to_core_errno;
 

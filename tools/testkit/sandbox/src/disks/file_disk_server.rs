@@ -21,10 +21,11 @@ use rustix::fs::{CWD, FallocateFlags, OFlags, fallocate};
 use rustix::io::Errno;
 use uo2cb_blockio::{AlignedBuf, Device as _, DirectFile, OpenError};
 use uo2cb_fusefs::{MountSpec, attach_for_all_users, default_attr};
+use uo2cb_node::device::file_disk::SUBTYPE;
 use uo2cb_sys::error::name_task_limit;
-use uo2cb_sys::file_disk::{Caller, Image, OpenDisk, SUBTYPE};
 use uo2cb_sys::procfs::{fd_path, read_text};
 use uo2cb_sys::statx;
+use uo2cb_tracer::file_disk::{Caller, Image, OpenDisk};
 
 use crate::file_server::reply_empty;
 

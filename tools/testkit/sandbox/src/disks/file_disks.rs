@@ -1,4 +1,4 @@
-//! Puts the [file disks](uo2cb_sys::file_disk) into the sandbox's /dev.
+//! Puts the [file disks](uo2cb_node::device::file_disk) into the sandbox's /dev.
 //!
 //! /dev/NAME is a mount of the file server. A detached tree has the image at the same path, and init keeps a descriptor
 //! of it, through which a node opens the image under the disk's name. The two cannot be stacked: the image would be a
@@ -13,10 +13,11 @@ use std::path::{Path, PathBuf};
 use rustix::fs::{AtFlags, CWD, OFlags, statat};
 use rustix::io::Errno;
 use rustix::mount::{UnmountFlags, mount_move, open_tree, unmount};
-use uo2cb_sys::file_disk::{IMAGE_LINKS, Image, image_link};
+use uo2cb_node::device::file_disk::{IMAGE_LINKS, image_link};
 use uo2cb_sys::mountinfo::Device;
 use uo2cb_sys::procfs::fd_path;
 use uo2cb_sys::statx::{self, FileId};
+use uo2cb_tracer::file_disk::Image;
 
 use super::{Disk, file_disk_server};
 use crate::file_server::{FileServer, FileSystem, INIT};

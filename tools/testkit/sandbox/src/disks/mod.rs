@@ -1,7 +1,7 @@
 //! Presents image files as disks in the sandbox.
 //!
 //! If the user may create loop devices, each image becomes a real block device, which is detached when init
-//! exits. Otherwise it becomes a [file disk](uo2cb_sys::file_disk), which works for programs that do not check the
+//! exits. Otherwise it becomes a [file disk](uo2cb_node::device::file_disk), which works for programs that do not check the
 //! file type.
 
 mod file_disk_server;

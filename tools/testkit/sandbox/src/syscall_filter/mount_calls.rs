@@ -14,7 +14,7 @@ use std::sync::Arc;
 use rustix::fs::makedev;
 use rustix::io::Errno;
 use rustix::mount::{MountFlags, UnmountFlags};
-use uo2cb_sys::file_disk::is_file_disk;
+use uo2cb_node::device::file_disk::is_file_disk;
 use uo2cb_sys::mountinfo::{Mount, Mounts};
 use uo2cb_sys::statx::FileId;
 

@@ -1,4 +1,4 @@
-//! Applies the rules of a [file disk](uo2cb_sys::file_disk) to the calls on it.
+//! Applies the rules of a [file disk](crate::file_disk) to the calls on it.
 //!
 //! The tracer does not track descriptors. So the state of an open file belongs to the process instead, from its last
 //! open of that disk for writing. A child or a new program starts without it, and so treats the disk as untruncated.
@@ -11,10 +11,10 @@ use std::io;
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
+use crate::file_disk::{Caller, Image, OpenDisk};
 use libc::c_long;
 use rustix::fs::FallocateFlags;
 use rustix::io::Errno;
-use uo2cb_sys::file_disk::{Caller, Image, OpenDisk};
 
 use super::action::{Action, Args, Failure, Rewrite};
 use super::intercept::{Intercepted, errno_of};

@@ -19,8 +19,8 @@ use rustix::fs::{FallocateFlags, SeekFrom, seek};
 use rustix::io::Errno;
 
 use super::caller::Caller;
-use crate::error::warn;
-use crate::escape::escape_path;
+use uo2cb_sys::error::warn;
+use uo2cb_sys::escape::escape_path;
 
 const CHUNK_BYTES: u64 = 256 << 10;
 

@@ -1,20 +1,14 @@
 //! A *file disk* is an image that a command sees as /dev/NAME without a loop device.
 //!
-//! The sandbox serves it through FUSE, and the ptrace fallback intercepts the calls on it. Both apply the rules of
-//! [`OpenDisk`]. A node in a sandbox bypasses FUSE: with [`image_behind`], its direct I/O and its locks reach the image.
-
-mod caller;
-mod open_disk;
+//! The sandbox serves it through FUSE, and the ptrace fallback intercepts the calls on it. A node in a sandbox
+//! bypasses FUSE: with [`image_behind`], its direct I/O and its locks reach the image.
 
 use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 
 use rustix::fs::{CWD, OFlags};
-
-pub use self::caller::Caller;
-pub use self::open_disk::{Image, OpenDisk};
-use crate::mountinfo::{Device, Id, Mount, Mounts};
-use crate::statx;
+use uo2cb_sys::mountinfo::{Device, Id, Mount, Mounts};
+use uo2cb_sys::statx;
 
 /// The FUSE subtype of a file disk's mount.
 pub const SUBTYPE: &str = "uo2cb-disk";

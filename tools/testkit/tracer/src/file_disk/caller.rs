@@ -1,6 +1,6 @@
 //! What /proc shows of a program that uses a file disk.
 
-use crate::procfs;
+use uo2cb_sys::procfs;
 
 /// The ID of the thread that makes a call on a file disk.
 #[derive(Clone, Copy, Debug)]
