@@ -53,8 +53,8 @@ impl DirectFile {
     /// descriptor's access mode is then ignored, as in the kernel's o2cb. If `holder` runs as another user,
     /// it must have the file open for reading and writing.
     ///
-    /// `substitute` can name a file to open in place of the descriptor's. It is asked only for the same user, because
-    /// another user could make this process open any file.
+    /// `substitute` can name the image of an emulated block device, to open in place of the descriptor's file. It is
+    /// asked only for the same user, because another user could make this process open any file.
     ///
     /// # Errors
     /// See [`OpenError`].
@@ -68,7 +68,7 @@ impl DirectFile {
             holder.duplicate(descriptor).map_err(|error| DescriptorError { error, open_on: None })?;
 
         let opened = match duplicate.same_user.then(|| substitute(duplicate.fd.as_fd())).flatten() {
-            Some(path) => Self::open(&path, block_devices_only),
+            Some(path) => Self::open(&path, false),
             None => Self::open_duplicate(&duplicate, block_devices_only),
         };
         opened.map_err(|error| {

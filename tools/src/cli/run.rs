@@ -73,8 +73,8 @@ pub(crate) struct Run {
     net: Option<Net>,
     /// Expose a file as the disk /dev/NAME
     ///
-    /// Without root, /dev/NAME is a regular file instead of a block device, and has no partitions. Some
-    /// tools reject it. NAME may include directories, as in mapper/mpatha.
+    /// Without root, the disk has no partitions. If you may not write to the file, the disk is
+    /// read-only. NAME may include directories, as in mapper/mpatha.
     #[arg(long, value_name = "PATH[=NAME]", value_parser = crate::cli::common_args::device(), value_hint = ValueHint::FilePath)]
     device: Vec<Device>,
     /// Start with the o2cb modules unloaded and configfs unmounted

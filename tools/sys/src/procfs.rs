@@ -87,6 +87,33 @@ impl SignalSets {
     }
 }
 
+/// The system call in which a thread sleeps.
+#[derive(Clone, Copy, Debug)]
+pub struct SleepingCall {
+    /// The number of the call, which depends on the program's architecture.
+    pub number: libc::c_long,
+    /// The registers that hold the arguments.
+    pub args: [u64; 6],
+    /// The thread's stack pointer in user space.
+    pub stack_pointer: u64,
+}
+
+impl SleepingCall {
+    /// Parses /proc/TID/syscall. Returns `None` if the thread is running, or is not in a call.
+    #[must_use]
+    pub fn parse(text: &str) -> Option<Self> {
+        let mut words = text.split_whitespace();
+        let number = words.next()?.parse().ok()?;
+        let mut register = || u64::from_str_radix(words.next()?.strip_prefix("0x")?, 16).ok();
+
+        let mut args = [0; 6];
+        for arg in &mut args {
+            *arg = register()?;
+        }
+        Some(Self { number, args, stack_pointer: register()? })
+    }
+}
+
 /// Returns whether a process or thread has this effective capability in its own user namespace. `process` is
 /// a PID, a thread ID or "self".
 pub fn is_capable(process: impl Display, capability: u32) -> bool {

@@ -7,6 +7,10 @@ use std::io;
 use std::ops::Range;
 use std::os::fd::{AsFd, AsRawFd};
 
+/// The range of an image in which the ptrace fallback keeps a program's locks on the disk. uo2cb's own locks must lie
+/// outside it.
+pub const DISK_LOCK_BYTES: Range<u64> = 1 << 60..1 << 61;
+
 /// Takes an exclusive lock on one byte. Returns false if another open file has locked that byte.
 ///
 /// # Errors

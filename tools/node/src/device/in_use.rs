@@ -32,7 +32,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The base offset for slot locks. A starting node reserves its slot by locking the byte at `SLOT_LOCK_BASE`
 /// plus the slot's byte offset.
-const SLOT_LOCK_BASE: u64 = 1 << 61;
+const SLOT_LOCK_BASE: u64 = range_lock::DISK_LOCK_BYTES.end;
 
 /// A node's number and its `address:port`.
 pub type NodeAddress = (u8, String);

@@ -48,9 +48,10 @@ pub struct Config {
     pub redirections: Vec<(PathBuf, PathBuf)>,
     /// Where the node's trees really are.
     pub trees: Trees,
-    /// Pairs of the path of a [file disk](file_disk) and its image. Through its own path, an image remains
-    /// an ordinary file.
-    pub disks: Vec<(PathBuf, PathBuf)>,
+    /// The disks in /dev. Through its own path, an image remains an ordinary file.
+    pub disks: Vec<file_disk::FileDisk>,
+    /// The disks and redirected paths that also appear in the listings of the host's directories.
+    pub listed: Vec<PathBuf>,
     /// The directory that records the node's [`semaphores`].
     pub semaphores: PathBuf,
 }

@@ -24,7 +24,7 @@ fn heartbeat_files_work_with_4096_byte_sectors() {
         "small: this file system requires writes of at least 4096 bytes; use --block-bytes 4096\n",
         "region S is steady",
         "alive",
-        "sparse is on a file system with 4096-byte sectors",
+        "SEC=\"4096\"",
         "2 nodes are up",
     ] {
         assert!(stdout.contains(part), "{part}: {stdout}");

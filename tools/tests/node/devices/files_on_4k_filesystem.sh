@@ -19,5 +19,5 @@ truncate -s 2M sparse
 "$uo2cb" status --json
 "$uo2cb" dump shared
 
-UO2CB_FALLBACK=force "$uo2cb" run --device sparse=sdx -- true 2>&1
+UO2CB_FALLBACK=force "$uo2cb" run --device sparse=sdx -- lsblk --pairs -o LOG-SEC /dev/sdx
 "$uo2cb" lab up --nodes 2 --dir lab

@@ -19,7 +19,10 @@ impl Differences {
     pub(super) fn new(comparison: &str, mode: Mode) -> Self {
         let mut listed = Vec::new();
         for [name, modes, case, _reason] in rows(include_str!("differences.txt")) {
-            assert!(["cpython", "programs", "disk"].contains(&name), "unknown comparison: {name}");
+            assert!(
+                ["cpython", "programs", "disk", "traced disk"].contains(&name),
+                "unknown comparison: {name}"
+            );
             if name == comparison && modes.split(' ').any(|name| name == mode.name()) {
                 listed.push(case);
             }

@@ -18,11 +18,17 @@ struct Outcome {
 
 for_each_mode!(compare, ignore = "host tier: needs loop devices, and the programs that it runs");
 
-fn compare(mode: Mode) {
+/// Returns the directory of the commands, and the content of the disk before each of them.
+fn create_inputs(mode: Mode) -> (TestEnv, Vec<u8>) {
     let env = mode.create_env();
     require_file("/dev/loop-control");
     ok(env.shell(include_str!("disk_inputs.sh")).env("PATH", PATH));
     let old = fs::read(env.path("old")).unwrap();
+    (env, old)
+}
+
+fn compare(mode: Mode) {
+    let (env, old) = create_inputs(mode);
     let mut differences = Differences::new("disk", mode);
 
     for [name, result, script] in rows(include_str!("disk.txt")) {
@@ -32,7 +38,7 @@ fn compare(mode: Mode) {
             continue;
         }
 
-        let found = run_under_uo2cb(mode, &env, &old, script);
+        let found = run_under_uo2cb(mode, &env, &old, &["sh", "-c", script]);
 
         let wrong_bytes = count_different_bytes(&expected.bytes, &found.bytes);
         let observed = format!("{wrong_bytes} bytes differ, {}", describe(&found.output));
@@ -44,6 +50,36 @@ fn compare(mode: Mode) {
             && found.output.stdout == expected.output.stdout
             && wrong_bytes == 0
         {
+            differences.record_equal();
+        } else {
+            differences.record_difference(name, observed);
+        }
+    }
+
+    differences.assert_as_listed();
+}
+
+/// A traced process sees a regular file. It may fail, but must not succeed with other bytes than on a disk.
+#[test]
+#[ignore = "host tier: needs loop devices, and the programs that it runs"]
+fn under_strace() {
+    const MUST_WORK: [&str; 7] =
+        ["dd", "dd with seek", "dd with direct I/O", "cat", "cp", "wipefs", "Python mmap"];
+    let (env, old) = create_inputs(Mode::Nobody);
+    let mut differences = Differences::new("traced disk", Mode::Nobody);
+
+    for [name, _, script] in rows(include_str!("disk.txt")) {
+        let expected = run_on_loop_device(&env, &old, script);
+
+        let command = ["strace", "-f", "-o", "/dev/null", "sh", "-c", script];
+        let found = run_under_uo2cb(Mode::Nobody, &env, &old, &command);
+
+        let wrong_bytes = count_different_bytes(&expected.bytes, &found.bytes);
+        let observed = format!("{wrong_bytes} bytes differ, {}", describe(&found.output));
+        if has_result(&found.output, "fails") && !MUST_WORK.contains(&name) {
+            println!("fails: {name}: {observed}");
+            differences.record_equal();
+        } else if found.output.status.success() && wrong_bytes == 0 && found.bytes.len() == old.len() {
             differences.record_equal();
         } else {
             differences.record_difference(name, observed);
@@ -83,13 +119,13 @@ fn run_on_loop_device(env: &TestEnv, old: &[u8], script: &str) -> Outcome {
     Outcome { output, bytes: fs::read(&image).unwrap() }
 }
 
-fn run_under_uo2cb(mode: Mode, env: &TestEnv, old: &[u8], script: &str) -> Outcome {
+fn run_under_uo2cb(mode: Mode, env: &TestEnv, old: &[u8], command: &[&str]) -> Outcome {
     // Use a new file, because the loop device of root's previous sandbox may still be attached to the old one.
     fs::remove_file(env.path(IMAGE)).unwrap();
     env.write(IMAGE, old);
     mode.give_to_user(env, IMAGE);
 
-    let output = mode.under_uo2cb(env, ".").env("D", DEVICE).args(["sh", "-c", script]).output().unwrap();
+    let output = mode.under_uo2cb(env, ".").env("D", DEVICE).args(command).output().unwrap();
 
     Outcome { output, bytes: fs::read(env.path(IMAGE)).unwrap() }
 }

@@ -15,6 +15,17 @@ for megabytes in 0 2 3; do
     head -c 64K /dev/urandom | dd of=sparse bs=1M seek="$megabytes" conv=notrunc status=none
 done
 qemu-img convert -O qcow2 sparse sparse.qcow2
+zstd -qk sparse
+xz -0k sparse
+lz4 -q sparse sparse.lz4
+tar --sparse -cf sparse.tar sparse
+
+mke2fs -q ext2 6M >/dev/null
+e2image -Q ext2 ext2.qcow2 2>/dev/null
+chmod a+r ext2.qcow2
+
+cp "$(command -v cp)" renamed-cp
+cp "$(command -v qemu-img)" renamed-qemu-img
 
 truncate -s 4M leading-hole
 head -c 4K /dev/urandom >>leading-hole

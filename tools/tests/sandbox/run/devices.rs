@@ -1,11 +1,12 @@
 //! Disks that `--device` adds to the sandbox.
 
-use std::fs;
+use std::fs::{self, Permissions};
+use std::os::unix::fs::{PermissionsExt, chown};
 
-use super::fixture::{create_disk, require_sandbox, wrap_in_shell};
+use super::fixture::{create_disk, require_root_sandbox, require_sandbox, wrap_in_shell};
 use crate::common::labs::Labs;
 use crate::common::table::{check_rows, check_table};
-use crate::common::{User, for_each_user, ok, text};
+use crate::common::{PYTHON, User, expect_exit, for_each_user, ok, text};
 
 fn rejected_devices_are_not_modified(user: User) {
     require_sandbox(user);
@@ -36,7 +37,7 @@ fn disk_appears_under_its_given_name(user: User) {
 
     let steps = [
         ("awk '{ print $4 }' /proc/partitions | grep -c '^sdx$'", "1"),
-        ("lsblk -n -o NAME,SIZE /dev/sdx 2>/dev/null || lsblk -n -o NAME,SIZE | grep sdx", "sdx 2M"),
+        ("lsblk -n -o NAME,SIZE /dev/sdx", "sdx 2M"),
         ("cat /sys/block/sdx/size", "4096"),
         ("cat /sys/class/block/sdx/size", "4096"),
         ("readlink -f /sys/dev/block/$(cat /sys/block/sdx/dev)", "/sys/devices/virtual/block/sdx"),
@@ -132,10 +133,10 @@ cp --reflink=never sparse /dev/sdx && cmp -n 32772 sparse /dev/sdx && printf old
 perl -e 'open D, "+</dev/sdx"; truncate D, 0; close D or die'; head -c 7 /dev/sdx => olddata
 perl -e 'open D, "+</dev/sdx"; truncate D, $_ for 1, 5; close D or die'; head -c 7 /dev/sdx => olddata
 perl -e 'open D, ">/dev/sdx"; truncate D, 65536; syswrite D, "O"; close D or die'; head -c 7 /dev/sdx => Olddata
-perl -e 'open D, "+</dev/sdx"; truncate D, 0; sysseek D, 1, 0; syswrite D, "L"; truncate D, 5 or die'; head -c 7 /dev/sdx => OLddata
+perl -e 'open D, "+</dev/sdx"; truncate D, 0; sysseek D, 1, 0; syswrite D, "L"; truncate D, 5 and die'; head -c 7 /dev/sdx => OLddata
 perl -e 'open D, "+</dev/sdx"; truncate D, $_ for 0, 5; syswrite D, "new"; close D or die'; head -c 7 /dev/sdx | tr '\0' . => newdata
 printf x | dd of="$(readlink -f /dev/sdx)" status=none; stat -c %s disk => 65536
-rm /dev/sdx 2>/dev/null || mv /dev/sdx /dev/shm/moved 2>/dev/null || stat -c %s disk /dev/sdx => 65536 65536
+rm /dev/sdx 2>/dev/null || mv /dev/sdx /dev/shm/moved 2>/dev/null || blockdev --getsize64 /dev/sdx => 65536
 umount /dev/sdx 2>/dev/null || grep -c /dev/sdx /proc/mounts => 0
 "#;
 
@@ -148,7 +149,8 @@ for_each_user!(a_truncation_keeps_the_data, needs(Fuse, Namespaces));
 
 const OWN_PATH_ROWS: &str = r#"
 printf old >/dev/sdx; truncate -s 0 disk; truncate -s 32K disk; tr -d '\0' </dev/sdx | wc -c => 0
-stat -c %s /dev/sdx => 32768
+blockdev --getsize64 /dev/sdx => 32768
+stat -c %F disk - <disk => regular file regular file
 printf small >disk; cat /dev/sdx => small
 sh -c 'printf new >/dev/stdout' 1<>disk; cat /dev/sdx => new
 "#;
@@ -159,6 +161,93 @@ fn the_image_remains_an_ordinary_file_at_its_own_path(user: User) {
     check_file_disk(user, OWN_PATH_ROWS);
 }
 for_each_user!(the_image_remains_an_ordinary_file_at_its_own_path, needs(Fuse, Namespaces));
+
+const BLOCK_DEVICE_ROWS: &str = r#"
+stat -c '%F %s' /dev/sdx - </dev/sdx => block special file 0 block special file 0
+test "$(stat -c %t:%T /dev/sdx)" = "$(printf %x:%x $(tr : ' ' </sys/block/sdx/dev))" && echo agrees => agrees
+blockdev --getsize64 --getsz --getro /dev/sdx => 65536 128 0
+ls /dev /sys/block /sys/class/block | grep -c -x sdx => 3
+printf old >/dev/sdx; printf N >>/dev/sdx; head -c 3 /dev/sdx => Nld
+blkdiscard --force --zeroout /dev/sdx 2>/dev/null; tr -d '\0' </dev/sdx | wc -c => 0
+perl -MFcntl -e 'open D, "+</dev/sdx"; print fcntl D, F_SETLK, $all = pack "sx30", F_WRLCK' => 0 but true
+awk '$1 == "disk"' /proc/self/mounts | wc -l => 0
+"#;
+
+fn a_file_disk_is_a_block_device(user: User) {
+    require_sandbox(user);
+
+    check_file_disk(user, BLOCK_DEVICE_ROWS);
+}
+for_each_user!(a_file_disk_is_a_block_device, needs(Fuse, Namespaces));
+
+const READ_ONLY_ROWS: &str = r#"
+blockdev --getro /dev/sdx; cat /sys/block/sdx/ro => 1 1
+head -c 3 0<>/dev/sdx => old
+printf new | dd of=/dev/sdx 2>&1 | grep -c 'not permitted' => 1
+blkdiscard --force /dev/sdx 2>/dev/null || fallocate --punch-hole -l 512 /dev/sdx 2>/dev/null || echo refused => refused
+uo2cb region start R /dev/sdx --start-block 1 --blocks 4 2>/dev/null || echo refused => refused
+"#;
+
+#[test]
+#[ignore = "host tier: needs root, to switch to another user"]
+fn an_image_without_write_permission_is_a_read_only_disk() {
+    require_sandbox(User::Nobody);
+
+    for mode in ["never", "force"] {
+        for (owner, permissions) in [(65534, 0o444), (0, 0o644)] {
+            let (env, mut command) =
+                User::Nobody.command(&["--device=disk=sdx", "--nodes=n1=127.0.0.1", "--local=n1"]);
+            command.env("UO2CB_FALLBACK", mode);
+            let content = format!("old{}", "\0".repeat(8189));
+            env.write("disk", &content);
+            chown(env.path("disk"), Some(owner), None).unwrap();
+            fs::set_permissions(env.path("disk"), Permissions::from_mode(permissions)).unwrap();
+
+            check_table(command, READ_ONLY_ROWS);
+
+            assert!(env.read("disk") == content, "{mode}: the image of user {owner} has changed");
+        }
+    }
+}
+
+#[test]
+#[ignore = "host tier: needs root and loop devices"]
+fn writes_that_miss_the_image_are_reported() {
+    require_root_sandbox();
+    let full_file_system =
+        r#"mkdir small; mount -t tmpfs -o size=1M none small; truncate -s 8M small/disk; "$@""#;
+    let fill = "yes | head -c 4M | dd of=/dev/sdx status=none";
+
+    for (script, status, is_reported) in [
+        (fill.to_owned(), 125, true),
+        (format!("{fill}; exit 3"), 3, true),
+        (format!("! {fill} conv=fsync"), 0, false),
+    ] {
+        let (env, command) = User::Current.command(&["--device=small/disk=sdx", "--", "sh", "-c", &script]);
+        let mut private = env.external("unshare");
+        private.args(["--mount", "sh", "-ec", full_file_system, "sh"]);
+        private.arg(command.get_program()).args(command.get_args());
+
+        let (_, errors) = expect_exit(&mut private, status);
+
+        assert_eq!(errors.contains("did not reach its image"), is_reported, "{script}: {errors}");
+    }
+}
+
+#[test]
+#[ignore = "host tier: needs root and python3"]
+fn signals_and_deaths_do_not_disturb_a_stat() {
+    require_sandbox(User::Nobody);
+
+    for mode in ["never", "force"] {
+        let program = include_str!("devices/disturbed_stats.py");
+        let (env, mut command) = User::Nobody.command(&["--device=disk=sdx", "--", PYTHON, "-c", program]);
+        command.env("UO2CB_FALLBACK", mode);
+        create_disk(&env, User::Nobody, 64 << 10);
+
+        assert_eq!(ok(&mut command), "passed\n", "{mode}");
+    }
+}
 
 const IMAGE_NAME_ROWS: &str = r#"
 printf old >/dev/sdx; mv disk moved && head -c 3 /dev/sdx => old

@@ -16,12 +16,9 @@ use Outcome::{Fails, Works};
 type Row = (&'static str, Outcome);
 
 /// The commands whose result differs for an ordinary user.
-const UNPRIVILEGED_OVERRIDES: [Row; 3] = [
+const UNPRIVILEGED_OVERRIDES: [Row; 1] = [
     // ioprio_set(2) grants the real-time class only to the host's root.
     ("ocfs2_hb_ctl -P -d /dev/sdx", Fails("Operation not permitted")),
-    // o2cb only looks for block devices, but an ordinary user's disk is a file.
-    ("o2cb start-heartbeat c", Fails("region could not be found")),
-    ("/etc/init.d/o2cb status # global", Works("Checking O2CB cluster \"c\": Offline")),
 ];
 
 /// The value of `$MKFS` in the commands below.
@@ -89,11 +86,12 @@ const GLOBAL: &[Row] = &[
     ("o2cb remove-heartbeat c /dev/sdx", Works("")),
     ("o2cb add-heartbeat c /dev/sdx", Works("")),
     ("o2cb heartbeat-mode c global", Works("")),
-    ("o2cb list-heartbeats c", Works("region = ")),
+    ("o2cb list-heartbeats c | grep -E '[0-9A-F]{32}'", Works("region = ")),
     ("o2cb register-cluster c", Works("")),
     ("cat /sys/kernel/config/cluster/c/heartbeat/mode", Works("global")),
     ("o2cb start-heartbeat c", Works("Global heartbeat started")),
-    ("/etc/init.d/o2cb status # global", Works("Heartbeat mode: Global")),
+    ("/etc/init.d/o2cb status", Works("Heartbeat mode: Global")),
+    ("o2info --volinfo /dev/sdx", Works("Node Slots: 4")),
     ("ls /sys/kernel/config/cluster/c/heartbeat", Works("mode")),
     ("o2cb stop-heartbeat c", Works("Global heartbeat stopped")),
     ("/etc/init.d/o2cb offline c", Works("Unregistering O2CB cluster \"c\": OK")),

@@ -4,6 +4,9 @@ use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
+use rustix::fs::{Access, access};
+use rustix::io::Errno;
+
 /// A `--device` option: a host file, and its name in the sandbox's /dev.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Device {
@@ -13,6 +16,8 @@ pub struct Device {
     pub(crate) name: String,
     /// /dev/`NAME`, if `NAME` includes directories. It is a symlink to the disk, as udev would create.
     pub(crate) link: Option<PathBuf>,
+    /// Whether the user may not write to the file on the host. In a user namespace, the owner of a file always may.
+    pub(crate) is_read_only: bool,
 }
 
 impl Device {
@@ -32,7 +37,7 @@ impl Device {
         [Path::new("/dev").join(&self.name)].into_iter().chain(self.link.clone())
     }
 
-    /// Parses `PATH` or `PATH=NAME`.
+    /// Parses `PATH` or `PATH=NAME`. Call this before entering a user namespace.
     pub fn parse(text: &OsStr) -> Result<Self, String> {
         let bytes = text.as_bytes();
         let (path, name) = match bytes.iter().rposition(|byte| *byte == b'=') {
@@ -52,7 +57,9 @@ impl Device {
             Some((_, last)) => (last.to_owned(), Some(Path::new("/dev").join(&*name))),
             None => (name.into_owned(), None),
         };
-        Ok(Self { path: path.to_owned(), name, link })
+        let is_read_only =
+            matches!(access(path, Access::WRITE_OK), Err(Errno::ACCESS | Errno::PERM | Errno::ROFS));
+        Ok(Self { path: path.to_owned(), name, link, is_read_only })
     }
 }
 
@@ -62,7 +69,9 @@ mod tests {
 
     #[test]
     fn device_arguments_are_parsed() {
-        let device = |path: &str, name: &str| Ok(Device { path: path.into(), name: name.into(), link: None });
+        let device = |path: &str, name: &str| {
+            Ok(Device { path: path.into(), name: name.into(), link: None, is_read_only: false })
+        };
         let parse = |text: &str| Device::parse(OsStr::new(text));
         assert_eq!(parse("/a/disk.img"), device("/a/disk.img", "disk.img"));
         assert_eq!(parse("a=b=sdx"), device("a=b", "sdx"));

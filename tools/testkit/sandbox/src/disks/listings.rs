@@ -3,12 +3,14 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use rustix::fs::{CWD, OFlags};
+use uo2cb_sys::mountinfo::Device;
+use uo2cb_sys::statx;
+use uo2cb_tracer::file_disk::FileDisk;
+
 use super::{Backing, Disk};
 use crate::file_server::INIT;
 use crate::support::block_devices::{partition_name, partition_number};
-
-/// The major number reported for `Backing::File` disks. The kernel assigns it to no disk.
-const FAKE_MAJOR: u32 = 511;
 
 /// What a disk adds to /sys. All paths are relative to /sys.
 #[derive(Default)]
@@ -24,14 +26,13 @@ impl SysfsEntries {
     /// The entries that make the disks appear under their names in the sandbox.
     pub(crate) fn of(disks: &[Disk]) -> Self {
         let mut entries = Self::default();
-        for (disk, number) in disks.iter().zip(0..) {
-            entries.add(disk, number);
+        for disk in disks {
+            entries.add(disk);
         }
         entries
     }
 
-    /// `number` is the minor number of a `Backing::File` disk.
-    fn add(&mut self, disk: &Disk, number: u32) {
+    fn add(&mut self, disk: &Disk) {
         let name = Path::new(&disk.name);
         match &disk.backing {
             Backing::HostDevice => {}
@@ -47,25 +48,30 @@ impl SysfsEntries {
                 let uevent = uevent.replace(&devname, &format!("DEVNAME={}\n", disk.name));
                 self.files.push((dir.with_file_name(name).join("uevent"), uevent));
             }
-            Backing::File(size_kib) => {
+            Backing::File(FileDisk { number, sector_bytes, is_read_only, .. }, bytes) => {
                 let dir = Path::new("devices/virtual/block").join(name);
                 for (links, up) in [("block", ".."), ("class/block", "../.."), ("dev/block", "../..")] {
-                    let number = PathBuf::from(format!("{FAKE_MAJOR}:{number}"));
+                    let number = PathBuf::from(number.to_string());
                     let name = if links == "dev/block" { &number } else { name };
                     self.links.push((Path::new(links).join(name), Path::new(up).join(&dir)));
                 }
 
-                let uevent =
-                    format!("MAJOR={FAKE_MAJOR}\nMINOR={number}\nDEVNAME={}\nDEVTYPE=disk\n", disk.name);
+                let Device { major, minor } = number;
                 for (file, text) in [
-                    ("dev", format!("{FAKE_MAJOR}:{number}\n")),
-                    ("size", format!("{}\n", size_kib * 2)),
-                    ("ro", "0\n".into()),
-                    ("removable", "0\n".into()),
-                    ("queue/logical_block_size", "512\n".into()),
-                    ("uevent", uevent),
+                    ("dev", number.to_string()),
+                    ("size", (bytes / 512).to_string()),
+                    ("ro", u8::from(*is_read_only).to_string()),
+                    ("removable", "0".into()),
+                    ("alignment_offset", "0".into()),
+                    ("queue/logical_block_size", sector_bytes.to_string()),
+                    ("queue/physical_block_size", sector_bytes.to_string()),
+                    ("queue/hw_sector_size", sector_bytes.to_string()),
+                    ("queue/minimum_io_size", sector_bytes.to_string()),
+                    ("queue/optimal_io_size", "0".into()),
+                    ("queue/rotational", "0".into()),
+                    ("uevent", format!("MAJOR={major}\nMINOR={minor}\nDEVNAME={}\nDEVTYPE=disk", disk.name)),
                 ] {
-                    self.files.push((dir.join(file), text));
+                    self.files.push((dir.join(file), text + "\n"));
                 }
             }
         }
@@ -103,11 +109,13 @@ pub(crate) fn rename(list: &str, disks: &[(String, String)]) -> String {
 
 /// The lines to add to /proc/partitions for disks that the kernel does not know.
 pub(crate) fn unlisted(disks: &[Disk]) -> String {
-    let line = |(disk, number): (&Disk, u32)| match disk.backing {
-        Backing::File(size_kib) => format!("{FAKE_MAJOR:4} {number:8} {size_kib:>10} {}\n", disk.name),
+    let line = |disk: &Disk| match &disk.backing {
+        Backing::File(FileDisk { number, .. }, bytes) => {
+            format!("{:4} {:7} {:>10} {}\n", number.major, number.minor, bytes / 1024, disk.name)
+        }
         Backing::HostDevice | Backing::Renamed(_) => String::new(),
     };
-    disks.iter().zip(0..).map(line).collect()
+    disks.iter().map(line).collect()
 }
 
 /// Removes the lines of the disks that the sandbox's /dev lacks. A disk's line starts with its major number.
@@ -129,7 +137,7 @@ pub(crate) fn is_hidden_disk(path: &Path) -> bool {
 /// another root directory.
 fn has_disk(name: &str) -> bool {
     let path = format!("/proc/{INIT}/root/dev/{}", name.replace('!', "/"));
-    fs::symlink_metadata(path).is_ok()
+    statx::open(CWD, path, OFlags::NOFOLLOW).is_ok()
 }
 
 #[cfg(test)]

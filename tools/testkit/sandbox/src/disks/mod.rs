@@ -1,16 +1,18 @@
 //! Presents image files as disks in the sandbox.
 //!
 //! If the user may create loop devices, each image becomes a real block device, which is detached when init
-//! exits. Otherwise it becomes a [file disk](uo2cb_node::device::file_disk), which works for programs that do not check the
-//! file type.
+//! exits. Otherwise it becomes a [file disk](FileDisk), which emulates a block device without partitions.
 
+mod callers;
 mod file_disk_server;
 pub(crate) mod file_disks;
+mod image_files;
 pub(crate) mod listings;
 pub(crate) mod loop_devices;
 pub(crate) mod loop_images;
 pub(crate) mod names;
 pub(crate) mod partitions;
+pub(crate) mod write_back;
 
 use std::fs::{self, File};
 use std::io;
@@ -18,9 +20,10 @@ use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
 use uo2cb_blockio::{Device as _, DirectFile};
+use uo2cb_node::device::file_disk::MAJOR;
 use uo2cb_node::device::slot_layout::has_partitions;
-use uo2cb_sys::escape::escape_path;
-use uo2cb_sys::loop_device;
+use uo2cb_sys::{loop_device, mountinfo};
+use uo2cb_tracer::file_disk::FileDisk;
 
 use crate::config::device::Device;
 use crate::support::block_devices::{partition_name, sysfs_dir};
@@ -45,23 +48,37 @@ enum Backing {
     HostDevice,
     /// A block device that the kernel knows under another name, with its directory relative to /sys.
     Renamed(PathBuf),
-    /// A regular file, which the kernel does not treat as a disk. The value is the file's size in KiB.
-    File(u64),
+    /// A regular file, which the kernel does not treat as a disk. The number is the file's size in bytes.
+    File(FileDisk, u64),
 }
 
 impl Disk {
-    /// Describes a disk that gets no loop device.
-    pub(crate) fn without_loop_device(device: &Device) -> io::Result<Self> {
+    /// Describes a disk that gets no loop device. `minor` is the position of its `--device` option.
+    pub(crate) fn without_loop_device(device: &Device, minor: u32) -> io::Result<Self> {
         let source = fs::canonicalize(&device.path)?;
-        let found = fs::metadata(&source)?;
-        Ok(Self {
+        let mut disk = Self {
             name: device.name.clone(),
             link: device.link.clone(),
             source,
-            backing: if found.is_file() { Backing::File(found.len() / 1024) } else { Backing::HostDevice },
+            backing: Backing::HostDevice,
             loop_device: None,
             unpartitioned: None,
-        })
+        };
+        if !fs::metadata(&disk.source)?.is_file() {
+            return Ok(disk);
+        }
+
+        let image = DirectFile::open_to_read(&disk.source).map_err(image_files::io_error)?;
+        let file_disk = FileDisk {
+            path: disk.path(),
+            image: disk.source.clone(),
+            number: mountinfo::Device { major: MAJOR, minor },
+            sector_bytes: image.info().sector_bytes,
+            is_read_only: device.is_read_only,
+        };
+        disk.backing = Backing::File(file_disk, image.info().bytes);
+        disk.unpartitioned = Some(image);
+        Ok(disk)
     }
 
     /// The disk's path in the sandbox.
@@ -69,8 +86,11 @@ impl Disk {
         Path::new("/dev").join(&self.name)
     }
 
-    pub(crate) fn is_file(&self) -> bool {
-        matches!(self.backing, Backing::File(_))
+    pub(crate) fn file_disk(&self) -> Option<&FileDisk> {
+        match &self.backing {
+            Backing::File(disk, _) => Some(disk),
+            Backing::HostDevice | Backing::Renamed(_) => None,
+        }
     }
 
     /// Warns once if an image without a loop device has a partition table.
@@ -83,21 +103,6 @@ impl Disk {
             self.name,
             partition_name(&self.name, 1)
         ));
-    }
-
-    /// ocfs2-tools use direct I/O, and assume sectors of 512 bytes for a regular file.
-    pub(crate) fn warn_of_large_sectors(&self) {
-        let Backing::File(_) = self.backing else { return };
-        let Ok(image) = DirectFile::open_to_read(&self.source) else { return };
-        let sector_bytes = image.info().sector_bytes;
-        if sector_bytes > 512 {
-            warn_verbatim(&format!(
-                "{} is on a file system with {sector_bytes}-byte sectors, where ocfs2-tools cannot use /dev/{} as a \
-                 regular file; put the image on another file system",
-                escape_path(&self.source),
-                self.name
-            ));
-        }
     }
 
     /// Returns the kernel's name for the disk, such as `loop3`, if the sandbox shows `self.name` instead.
@@ -113,11 +118,15 @@ impl Disk {
 
 /// Opens the disks. Their loop devices exist until the returned values are dropped.
 pub(crate) fn open(devices: &[Device]) -> io::Result<Vec<Disk>> {
-    devices.iter().map(|device| open_disk(device).map_err(with_path(&device.path))).collect()
+    devices
+        .iter()
+        .zip(0..)
+        .map(|(device, minor)| open_disk(device, minor).map_err(with_path(&device.path)))
+        .collect()
 }
 
-fn open_disk(device: &Device) -> io::Result<Disk> {
-    let mut disk = Disk::without_loop_device(device)?;
+fn open_disk(device: &Device, minor: u32) -> io::Result<Disk> {
+    let mut disk = Disk::without_loop_device(device, minor)?;
     let found = fs::metadata(&disk.source)?;
     if found.file_type().is_block_device() {
         disk.backing = block_backing(found.rdev(), &disk.name);
@@ -127,19 +136,17 @@ fn open_disk(device: &Device) -> io::Result<Disk> {
         return Err(io::Error::other("not a regular file or a block device"));
     }
 
-    let image = File::options().read(true).write(true).open(&disk.source)?;
+    // The loop device of a file that is open only for reading is read-only.
+    let image = File::options().read(true).write(!device.is_read_only).open(&disk.source)?;
     match attach(&image) {
         Ok((source, loop_device)) => {
             disk.backing = block_backing(loop_device.metadata()?.rdev(), &disk.name);
             disk.source = source;
             disk.loop_device = Some(loop_device);
+            disk.unpartitioned = None;
         }
         // This user may not create loop devices.
-        Err(_) => {
-            disk.warn_of_large_sectors();
-            disk.unpartitioned = DirectFile::open_to_read(&disk.source).ok();
-            disk.warn_of_partitions();
-        }
+        Err(_) => disk.warn_of_partitions(),
     }
     Ok(disk)
 }

@@ -13,6 +13,7 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
+use linux_raw_sys::ioctl::{BLKPG, BLKRRPART};
 use parking_lot::Mutex;
 use rustix::fs::{CWD, FileType, Mode, mknodat};
 use rustix::io::Errno;
@@ -29,17 +30,11 @@ use crate::support::block_devices::{
 use crate::support::errors::{last_errno, warn_verbatim, with_path};
 use crate::support::seccomp_notify::Call;
 
-/// Requests from linux/fs.h and linux/blkpg.h.
-const BLKRRPART: u32 = 0x125f;
-const BLKPG: u32 = 0x1269;
 pub(crate) const PARTITION_REQUESTS: [u32; 2] = [BLKRRPART, BLKPG];
 /// The layout of `struct blkpg_ioctl_arg` and `struct blkpg_partition`, in bytes.
 const BLKPG_ARG_SIZE: usize = 24;
 const BLKPG_PARTITION_SIZE: usize = 152;
 const BLKPG_DATA_OFFSET: usize = 16;
-
-const WRITE_AND_WAIT: libc::c_uint =
-    libc::SYNC_FILE_RANGE_WAIT_BEFORE | libc::SYNC_FILE_RANGE_WRITE | libc::SYNC_FILE_RANGE_WAIT_AFTER;
 
 /// Handles an intercepted ioctl(2). Returns `None` to leave the call to the kernel.
 pub(crate) type IoctlHandler = Box<dyn Fn(&Call) -> Option<Result<(), Errno>> + Send + Sync>;
@@ -57,22 +52,9 @@ pub(crate) fn publish(disks: &[Disk]) -> io::Result<()> {
     Ok(())
 }
 
-/// Writes the cached data of the sandbox's loop devices and their partitions to the images. The kernel does that only at
-/// the last close, which may be that of a process on the host, such as udev.
-pub(crate) fn write_back(disks: &[Disk]) {
-    let all = Disks::of(disks);
-    for disk in disks {
-        let Some(loop_device) = &disk.loop_device else { continue };
-        let partitions = all.partitions(&disk.name).into_keys();
-        let partitions: Vec<_> =
-            partitions.flat_map(|name| File::open(Path::new("/dev").join(name))).collect();
-
-        for device in partitions.iter().chain([loop_device]) {
-            // Unlike fsync(2), this does not wait for the image's own disk.
-            // SAFETY: the call takes no pointers.
-            unsafe { libc::sync_file_range(device.as_raw_fd(), 0, 0, WRITE_AND_WAIT) };
-        }
-    }
+/// The paths of the partitions of the disk `name`.
+pub(super) fn paths(disks: &[Disk], name: &str) -> impl Iterator<Item = PathBuf> {
+    Disks::of(disks).partitions(name).into_keys().map(|partition| Path::new("/dev").join(partition))
 }
 
 /// Returns the handler for the ioctl requests that change the kernel's partition list.
@@ -112,12 +94,15 @@ pub(crate) fn handler(disks: &[Disk]) -> IoctlHandler {
     })
 }
 
-/// Maps the name of each `--device` to its device number, or to `None` for a regular file.
+/// Maps the name of each `--device` to its device number, or to `None` for a file disk.
 struct Disks(BTreeMap<String, Option<u64>>);
 
 impl Disks {
     fn of(disks: &[Disk]) -> Self {
-        let entry = |disk: &Disk| (disk.name.clone(), block_device(&Path::new("/dev").join(&disk.name)));
+        let entry = |disk: &Disk| match disk.file_disk() {
+            Some(_) => (disk.name.clone(), None),
+            None => (disk.name.clone(), block_device(&disk.path())),
+        };
         Self(disks.iter().map(entry).collect())
     }
 

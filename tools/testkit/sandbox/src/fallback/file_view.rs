@@ -5,9 +5,11 @@ use std::os::unix::fs::{DirBuilderExt, symlink};
 use std::path::{Path, PathBuf};
 use std::{env, fs, io};
 
+use uo2cb_node::device::file_disk::image_link;
 use uo2cb_shadow_socket::TreeKind;
 use uo2cb_sys::error::CommandError;
 use uo2cb_sys::escape::strip_errno;
+use uo2cb_tracer::file_disk::FileDisk;
 use uo2cb_tracer::{HOSTNAME_FILE, MOUNT_TABLES, Trees};
 
 use crate::config::{Sandbox, TreeSource, etc_hosts};
@@ -44,8 +46,9 @@ pub(super) struct FileView<'a> {
     /// The command's own directory. A private file has the same path below it as in the command's view.
     root: &'a Path,
     pub(super) redirections: Vec<(PathBuf, PathBuf)>,
-    /// The path in /dev and the image of each file disk.
-    pub(super) disks: Vec<(PathBuf, PathBuf)>,
+    pub(super) disks: Vec<FileDisk>,
+    /// The entries of the disks in /dev and /sys.
+    pub(super) listed: Vec<PathBuf>,
 }
 
 impl<'a> FileView<'a> {
@@ -58,7 +61,7 @@ impl<'a> FileView<'a> {
         node_dir: &Path,
         shares_run: bool,
     ) -> io::Result<Self> {
-        let mut view = Self { root, redirections: Vec::new(), disks: Vec::new() };
+        let mut view = Self { root, redirections: Vec::new(), disks: Vec::new(), listed: Vec::new() };
         view.add_run(sandbox, &if shares_run { files_dir(node_dir) } else { root.into() })?;
         view.add_dev(&node_dir.join("shm"))?;
         view.add_disks(sandbox)?;
@@ -162,11 +165,12 @@ impl<'a> FileView<'a> {
 
     fn add_disks(&mut self, sandbox: &Sandbox) -> io::Result<()> {
         let mut disks = Vec::new();
-        for device in &sandbox.devices {
-            let disk = Disk::without_loop_device(device).map_err(with_path(&device.path))?;
-            disk.warn_of_large_sectors();
-            if disk.is_file() {
-                self.disks.push((disk.path(), disk.source.clone()));
+        for (device, minor) in sandbox.devices.iter().zip(0..) {
+            let disk = Disk::without_loop_device(device, minor).map_err(with_path(&device.path))?;
+            if let Some(file_disk) = disk.file_disk() {
+                symlink(&disk.source, self.make_private(image_link(file_disk.number))?)?;
+                self.disks.push(file_disk.clone());
+                self.listed.push(disk.path());
             } else {
                 // With a symlink, `rm /dev/NAME` does not remove the host's device.
                 symlink(&disk.source, self.make_private(disk.path())?)?;
@@ -179,7 +183,9 @@ impl<'a> FileView<'a> {
 
         let sys = SysfsEntries::of(&disks);
         for (link, target) in sys.links {
-            symlink(target, self.make_private(Path::new("/sys").join(link))?)?;
+            let link = Path::new("/sys").join(link);
+            symlink(target, self.make_private(&link)?)?;
+            self.listed.push(link);
         }
         for (file, text) in sys.files {
             let real = in_root(self.root, Path::new("/sys").join(file));

@@ -178,6 +178,7 @@ fn run_command(
         redirections: view.redirections,
         trees: node.trees.clone(),
         disks: view.disks,
+        listed: view.listed,
         semaphores: node.dir.join(SEMAPHORE_DIR),
     };
     let command = prepare_command(sandbox, node, root, argv).map_err(failed)?;

@@ -4,7 +4,7 @@
 use std::ffi::OsString;
 use std::fs::{DirEntry, File};
 use std::io::Write;
-use std::os::fd::RawFd;
+use std::os::fd::{OwnedFd, RawFd};
 use std::path::Path;
 
 use rustix::fs::Mode;
@@ -20,7 +20,6 @@ use super::daemon::{self, stop};
 use super::parent_link::{ExitReason, Message, ParentLink};
 use super::{syslog, user_command};
 use crate::config::{Net, Sandbox, TreeSource};
-use crate::disks::file_disks::FileDisks;
 use crate::disks::{self, Disk};
 use crate::kernel_modules::{self, module_files};
 use crate::namespaces::{self, capabilities};
@@ -43,7 +42,7 @@ pub(crate) fn supervise(
     }
 
     // The loop devices stay attached as long as `disks` is alive.
-    let Resources { mut disks, file_disks, file_server, daemon, syslog, proxies: _proxies } =
+    let Resources { mut disks, images: _images, file_server, daemon, syslog, proxies: _proxies } =
         if joined { Resources::default() } else { create(&mut sandbox, net.as_ref())? };
     let stop = |daemon| stop(daemon, syslog.as_ref());
     // A lab node uses the host's network by default, and its commands must not reconfigure that network.
@@ -57,16 +56,14 @@ pub(crate) fn supervise(
     // If the command cannot be started, shut the daemon down cleanly, so that other nodes see this node
     // leave.
     let started = match capabilities::restrict(protect_network) {
-        Ok(()) => user_command::prepare(argv, environment, &disks, file_disks, parent).and_then(
-            |(command, calls)| {
-                if joined {
-                    let child = command.start()?;
-                    serve_in_background(|| calls.serve()).map(|()| child)
-                } else {
-                    spawn("statfs", || calls.serve()).and_then(|()| command.start())
-                }
-            },
-        ),
+        Ok(()) => user_command::prepare(argv, environment, &disks, parent).and_then(|(command, calls)| {
+            if joined {
+                let child = command.start()?;
+                serve_in_background(|| calls.serve()).map(|()| child)
+            } else {
+                spawn("statfs", || calls.serve()).and_then(|()| command.start())
+            }
+        }),
         Err(error) => Err(sandbox_error("cannot drop the command's capabilities", error)),
     };
     if started.is_err() {
@@ -82,7 +79,7 @@ pub(crate) fn supervise(
     parent.forward_signals(child)?;
 
     let status = wait_for_command(Some(child), daemon, file_server)?;
-    let reason = match synchronize().map_err(CommandError::for_wrapper) {
+    let mut reason = match synchronize().map_err(CommandError::for_wrapper) {
         Ok(()) => ExitReason::of(status),
         Err(fail) => ExitReason::Failed(fail.code, fail.message),
     };
@@ -94,8 +91,13 @@ pub(crate) fn supervise(
         );
     }
 
-    disks::partitions::write_back(&disks);
-    disks::file_disks::write_back(&disks);
+    for error in disks::write_back::write_back(&disks) {
+        if matches!(reason, ExitReason::Exited(0)) {
+            reason = ExitReason::Failed(error.code, error.message);
+        } else {
+            error.report();
+        }
+    }
     disks.iter_mut().for_each(Disk::warn_of_partitions);
 
     // Report the command's exit to the parent process now. From then on, a repeated signal to the parent kills the
@@ -190,7 +192,8 @@ fn serve_in_background(serve: impl FnOnce()) -> Result<(), CommandError> {
 #[derive(Default)]
 struct Resources {
     disks: Vec<Disk>,
-    file_disks: FileDisks,
+    /// The descriptors through which a node opens the images of the file disks.
+    images: Vec<OwnedFd>,
     file_server: Option<Pid>,
     daemon: Option<Pid>,
     syslog: Option<syslog::Forwarder>,
@@ -216,7 +219,7 @@ fn create(sandbox: &mut Sandbox, net: Option<&File>) -> Result<Resources, Comman
     let images = sandbox.devices.iter().filter_map(|device| std::fs::canonicalize(&device.path).ok());
     sandbox.shared_paths.extend(images.filter(|image| image.is_file()));
 
-    let (file_server, file_disks) = with_standard_umask(|| rootfs::build(sandbox, &disks, &program))
+    let (file_server, images) = with_standard_umask(|| rootfs::build(sandbox, &disks, &program))
         .map_err(|error| sandbox_error("cannot set up the sandbox's file systems", error))?;
 
     let log = open_log(&sandbox.log.path)?;
@@ -239,7 +242,7 @@ fn create(sandbox: &mut Sandbox, net: Option<&File>) -> Result<Resources, Comman
         let failed = |error| sandbox_error("cannot create the socket for heartbeat threads", error);
         (None, Some(HeartbeatProxies::serve(Path::new(paths::RUNTIME_DIR)).map_err(failed)?))
     };
-    Ok(Resources { disks, file_disks, file_server: Some(file_server), daemon, syslog: Some(syslog), proxies })
+    Ok(Resources { disks, images, file_server: Some(file_server), daemon, syslog: Some(syslog), proxies })
 }
 
 /// Runs `create`, whose new files must be accessible to all users, regardless of the caller's umask.

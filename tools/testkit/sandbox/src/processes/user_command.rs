@@ -14,7 +14,6 @@ use uo2cb_sys::which;
 use super::parent_link::ParentLink;
 use crate::config::Environment;
 use crate::disks::Disk;
-use crate::disks::file_disks::FileDisks;
 use crate::disks::partitions::{self, IoctlHandler};
 use crate::kernel_modules::module_files;
 use crate::paths::{self, CONFIG, DEBUGFS, DLM, KERNEL_SYSFS, RUNTIME_DIR_ENV, SYSFS};
@@ -52,14 +51,13 @@ pub(crate) struct InterceptedCalls {
     receiver: ListenerReceiver,
     trees: Vec<TypedTree>,
     partitions: IoctlHandler,
-    file_disks: FileDisks,
 }
 
 impl InterceptedCalls {
     /// Returns once the command and all its descendants have exited, or if the command was not started.
     pub(crate) fn serve(self) {
         let served = self.receiver.listener().and_then(|listener| match listener {
-            Some(listener) => syscall_filter::serve(listener, self.trees, self.partitions, self.file_disks),
+            Some(listener) => syscall_filter::serve(listener, self.trees, self.partitions),
             None => Ok(()),
         });
         if let Err(error) = served {
@@ -93,7 +91,6 @@ pub(crate) fn prepare(
     argv: &[OsString],
     environment: Environment,
     disks: &[Disk],
-    file_disks: FileDisks,
     parent: &ParentLink,
 ) -> Result<(UserCommand, InterceptedCalls), CommandError> {
     let (program, arguments) = command_line(argv);
@@ -127,11 +124,11 @@ pub(crate) fn prepare(
     }
 
     die_with_parent(&mut command);
-    let rules = syscall_filter::rules(&file_disks);
+    let rules = syscall_filter::rules();
     let (receiver, errors) = seccomp::on_spawn(&mut command, &rules).map_err(intercept_error)?;
     // This comes last, so that no signal can kill the child before it has sent its seccomp listener.
     parent.announce_start(&mut command)?;
 
     let partitions = partitions::handler(disks);
-    Ok((UserCommand { command, errors }, InterceptedCalls { receiver, trees, partitions, file_disks }))
+    Ok((UserCommand { command, errors }, InterceptedCalls { receiver, trees, partitions }))
 }

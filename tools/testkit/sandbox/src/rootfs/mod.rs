@@ -15,6 +15,7 @@ pub mod shared_paths;
 mod system_dir_overlay;
 mod terminals;
 
+use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 use std::{env, fs, io};
 
@@ -27,8 +28,7 @@ use uo2cb_sys::statx;
 
 use self::shared_paths::HostMounts;
 use crate::config::{Sandbox, TreeSource};
-use crate::disks::file_disks::{self, FileDisks};
-use crate::disks::{Disk, loop_images};
+use crate::disks::{Disk, file_disks, loop_images};
 use crate::dlm;
 use crate::file_server::StartingFileServer;
 use crate::kernel_modules::configfs_passthrough;
@@ -44,8 +44,8 @@ use crate::support::mount_helpers::{
 use crate::syscall_filter::host_mount_table::HostMountTable;
 
 /// Builds the new root directory and switches to it. This process must be alone in its mount namespace, and
-/// have only one thread. Returns the PID of the file server, and its disks.
-pub(crate) fn build(sandbox: &Sandbox, disks: &[Disk], program: &Path) -> io::Result<(Pid, FileDisks)> {
+/// have only one thread. Returns the PID of the file server, and the descriptors that its disks need.
+pub(crate) fn build(sandbox: &Sandbox, disks: &[Disk], program: &Path) -> io::Result<(Pid, Vec<OwnedFd>)> {
     let cwd = env::current_dir();
     let cwd_fd = statx::open(CWD, ".", OFlags::empty());
     stop_mount_propagation().map_err(|errno| match errno {
@@ -161,10 +161,10 @@ pub(crate) fn build(sandbox: &Sandbox, disks: &[Disk], program: &Path) -> io::Re
         proc_files::unmount_other_nodes([config, sysfs, debugfs])?;
     }
     crate::disks::partitions::publish(disks).map_err(with_path(Path::new("/dev")))?;
-    let file_disks = FileDisks::install(disks, &mut file_server).map_err(with_path(Path::new("/dev")))?;
+    let images = file_disks::install(disks, &mut file_server).map_err(with_path(Path::new("/dev")))?;
     file_server.attach_in(Path::new("/"), "/proc")?;
     proc_files::cover_module_list()?;
-    Ok((file_server.pid, file_disks))
+    Ok((file_server.pid, images))
 }
 
 /// The host paths that stay visible in the sandbox, given those that the user has `named`.

@@ -40,8 +40,7 @@ pub(super) fn check_online() -> Result<(), String> {
     let heartbeat = cluster.join("heartbeat");
     if contains(heartbeat.join("mode"), "global") && subdirectories(&heartbeat).next().is_none() {
         return Err(format!(
-            "global heartbeat did not start; it needs a block device, so run uo2cb as root with --device, and list \
-             the volume's UUID in {CLUSTER_CONF}"
+            "global heartbeat did not start; add an OCFS2 volume with --device, and list its UUID in {CLUSTER_CONF}"
         ));
     }
     Ok(())

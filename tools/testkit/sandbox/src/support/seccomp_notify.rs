@@ -46,13 +46,18 @@ impl Call {
         process_memory::write(self.thread as pid_t, self.arguments[argument], bytes)
     }
 
-    /// Duplicates a file descriptor of the caller. Requires Linux 5.6.
+    /// Duplicates a file descriptor of the caller.
     pub(crate) fn copy_descriptor(&self, descriptor: i32) -> Result<OwnedFd, Errno> {
-        let status = read_text(format!("/proc/{}/status", self.thread)).map_err(errno)?;
-        let process =
-            field(&status, "Tgid").and_then(|pid| Pid::from_raw(pid.parse().ok()?)).ok_or(Errno::SRCH)?;
-        pidfd_getfd(pidfd_open(process, PidfdFlags::empty())?, descriptor, PidfdGetfdFlags::empty())
+        copy_descriptor(self.thread, descriptor)
     }
+}
+
+/// Duplicates a file descriptor of `thread`. Requires Linux 5.6.
+pub(crate) fn copy_descriptor(thread: u32, descriptor: i32) -> Result<OwnedFd, Errno> {
+    let status = read_text(format!("/proc/{thread}/status")).map_err(errno)?;
+    let process =
+        field(&status, "Tgid").and_then(|pid| Pid::from_raw(pid.parse().ok()?)).ok_or(Errno::SRCH)?;
+    pidfd_getfd(pidfd_open(process, PidfdFlags::empty())?, descriptor, PidfdGetfdFlags::empty())
 }
 
 pub(crate) enum Next {

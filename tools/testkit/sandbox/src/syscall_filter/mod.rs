@@ -34,7 +34,6 @@ use self::mount_calls::SUPERBLOCK_REQUESTS;
 use self::resolve::Resolver;
 use self::seccomp::{Action, Rule};
 use self::statfs::TypedTree;
-use crate::disks::file_disks::{CLONE_REQUEST, FileDisks};
 use crate::disks::loop_devices::{self, LoopDevices};
 use crate::disks::partitions::{IoctlHandler, PARTITION_REQUESTS};
 use crate::support::seccomp_notify::{Call, Outcome};
@@ -56,16 +55,13 @@ const REFUSED_CALLS: [libc::c_long; 12] = [
     libc::SYS_bpf,
 ];
 
-pub(crate) fn rules(file_disks: &FileDisks) -> Vec<Rule> {
+pub(crate) fn rules() -> Vec<Rule> {
     let refuse = Action::Fail(Errno::PERM);
     let ioctl = |request: &u32, action| Rule::new(libc::SYS_ioctl, action).when(1, *request);
     let mut rules: Vec<_> = REFUSED_CALLS.map(|call| Rule::new(call, refuse)).into();
     rules.extend(loop_devices::REFUSED_REQUESTS.iter().map(|request| ioctl(request, refuse)));
     let examined = loop_devices::REQUESTS.iter().chain(&SUPERBLOCK_REQUESTS).chain(&PARTITION_REQUESTS);
     rules.extend(examined.map(|request| ioctl(request, Action::Notify)));
-    if !file_disks.is_empty() {
-        rules.push(ioctl(&CLONE_REQUEST, Action::Notify));
-    }
 
     let mount_calls = [libc::SYS_mount, libc::SYS_umount2, libc::SYS_fsopen, libc::SYS_fspick];
     rules.extend(mount_calls.map(|call| Rule::new(call, Action::Notify)));
@@ -81,19 +77,13 @@ pub(crate) fn rules(file_disks: &FileDisks) -> Vec<Rule> {
 
 /// Handles the intercepted calls. Returns once all filtered processes have exited and their loop devices are
 /// detached.
-pub(crate) fn serve(
-    listener: OwnedFd,
-    trees: Vec<TypedTree>,
-    partitions: IoctlHandler,
-    file_disks: FileDisks,
-) -> io::Result<()> {
+pub(crate) fn serve(listener: OwnedFd, trees: Vec<TypedTree>, partitions: IoctlHandler) -> io::Result<()> {
     let resolver = Resolver::new(trees.clone())?;
     let loop_devices = Arc::new(LoopDevices::default());
     let attached = Arc::clone(&loop_devices);
     let handler = move |call: &Call| {
         let request = (i64::from(call.number) == libc::SYS_ioctl).then_some(call.arguments[1] as u32);
         let outcome = match request {
-            Some(CLONE_REQUEST) => file_disks.clone_file(resolver.proc(), call),
             Some(request) if loop_devices::REQUESTS.contains(&request) => loop_devices.ioctl(call, request),
             Some(request) if PARTITION_REQUESTS.contains(&request) => match partitions(call) {
                 Some(Ok(())) => Ok(Outcome::Done),

@@ -2,6 +2,9 @@
 
 use rustix::io::Errno;
 use uo2cb_shadow_socket::{Call, Target};
+use uo2cb_sys::mountinfo::Device;
+
+use crate::file_disk::StatLayout;
 
 pub(super) type Args = [u64; 6];
 
@@ -30,12 +33,27 @@ pub(super) struct Rewrite {
 }
 
 /// A change to the result of a [`Rewrite`].
-#[derive(Clone, Copy)]
 pub(super) enum Correction {
     /// Stores `magic` in the result of statfs(2).
     FileSystemType {
         buffer: u64,
         magic: i64,
+    },
+    /// Makes the result of stat(2) describe the block device `number`.
+    BlockDevice {
+        buffer: u64,
+        layout: StatLayout,
+        number: Device,
+    },
+    /// Returns the `struct flock` in the scratch area, which describes a lock on a disk.
+    FoundLock {
+        buffer: u64,
+    },
+    /// Appends entries to the result of getdents64(2). `link` is the descriptor's link in /proc.
+    AddedEntries {
+        link: Vec<u8>,
+        buffer: u64,
+        entries: Vec<Vec<u8>>,
     },
     Return(u64),
 }

@@ -1,28 +1,22 @@
-//! Applies the rules of a [file disk](crate::file_disk) to the calls on it.
-//!
-//! The tracer does not track descriptors. So the state of an open file belongs to the process instead, from its last
-//! open of that disk for writing. A child or a new program starts without it, and so treats the disk as untruncated.
+//! Applies the rules of a [`FileDisk`] to the calls on it. A descriptor of the disk is a descriptor of its image.
 
-use std::cell::RefCell;
-use std::collections::HashMap;
-use std::ffi::OsStr;
-use std::fs::File;
-use std::io;
-use std::os::unix::ffi::OsStrExt;
-use std::path::Path;
+use std::fs::{self, File};
+use std::os::unix::fs::OpenOptionsExt;
 
-use crate::file_disk::{Caller, Image, OpenDisk};
 use libc::c_long;
 use rustix::fs::FallocateFlags;
 use rustix::io::Errno;
 
-use super::action::{Action, Args, Failure, Rewrite};
+use super::action::{Action, Args, Correction, Failure, Rewrite};
+use super::disk_locks;
 use super::intercept::{Intercepted, errno_of};
 use super::syscall_table::{Offset, Operation};
-use super::tracee::{OpenFileInfo, Tracee};
+use super::tracee::OpenFileInfo;
+use crate::file_disk::{BlockRequest, FileDisk, StatLayout};
 
-/// The calls on a descriptor that can change a disk. ioctl(2) does so only with one of the [`CLONE_REQUESTS`].
-pub(super) const DESCRIPTOR_CALLS: [c_long; 12] = [
+/// The calls on a descriptor that differ between a disk and its image. The filter selects only some uses of ioctl(2).
+pub(super) const DESCRIPTOR_CALLS: [c_long; 13] = [
+    libc::SYS_fstat,
     libc::SYS_write,
     libc::SYS_writev,
     libc::SYS_pwrite64,
@@ -39,9 +33,9 @@ pub(super) const DESCRIPTOR_CALLS: [c_long; 12] = [
 /// The ioctl requests that share another file's data.
 pub(super) const CLONE_REQUESTS: [u32; 2] = [libc::FICLONE as u32, libc::FICLONERANGE as u32];
 
-/// Marks an open file that was reached through the image's own path, and so is no disk. The flag has no effect on a
-/// regular file, and fcntl(2) cannot change it there.
-pub(super) const OWN_PATH_FLAG: i32 = libc::O_ASYNC;
+/// Marks an open file that was reached through the disk's path. Any other descriptor of the image is an ordinary file.
+/// The flag has no effect on a regular file, and fcntl(2) cannot change it there.
+pub(super) const DISK_FLAG: i32 = libc::O_ASYNC;
 
 /// The flags that creat(2) implies.
 const CREAT_FLAGS: i32 = libc::O_CREAT | libc::O_WRONLY | libc::O_TRUNC;
@@ -49,16 +43,6 @@ const CREAT_FLAGS: i32 = libc::O_CREAT | libc::O_WRONLY | libc::O_TRUNC;
 /// The opcodes of io_submit(2) that write.
 const IOCB_CMD_PWRITE: u16 = 1;
 const IOCB_CMD_PWRITEV: u16 = 8;
-
-/// The state for each process and disk.
-#[derive(Default)]
-pub(super) struct OpenDisks(RefCell<HashMap<(Tracee, usize), OpenDisk>>);
-
-impl OpenDisks {
-    pub(super) fn forget(&mut self, process: Tracee) {
-        self.0.get_mut().retain(|(owner, _), _| *owner != process);
-    }
-}
 
 /// The flags of a call that opens a file.
 fn open_flags(operation: Operation, args: &Args) -> Option<i32> {
@@ -69,52 +53,53 @@ fn open_flags(operation: Operation, args: &Args) -> Option<i32> {
     }
 }
 
-/// Makes a call that opens a file use other flags.
-fn with_flags(operation: Operation, args: &Args, new: i32) -> Rewrite {
+/// Makes a call that opens an existing file use other flags.
+fn with_flags(operation: Operation, new: i32) -> Rewrite {
     match operation {
         Operation::Open { flags } => Rewrite { values: vec![(flags, new as u64)], ..Rewrite::default() },
         #[cfg(target_arch = "x86_64")]
         Operation::Creat => Rewrite {
             number: Some(libc::SYS_open),
-            values: vec![(1, new as u64), (2, args[1])],
+            values: vec![(1, new as u64), (2, 0o600)],
             ..Rewrite::default()
         },
         _ => Rewrite::default(),
     }
 }
 
-/// Handles a call on the image's own path.
-pub(super) fn on_image(operation: Operation, args: &Args) -> Rewrite {
-    let flags = open_flags(operation, args);
-    flags.map(|flags| with_flags(operation, args, flags | OWN_PATH_FLAG)).unwrap_or_default()
-}
-
-/// A call on the disk with this index in [`Config::disks`](crate::Config::disks).
 pub(super) struct DiskCall<'a> {
     pub(super) call: &'a Intercepted<'a>,
-    pub(super) disk: usize,
+    pub(super) disk: &'a FileDisk,
 }
 
 impl DiskCall<'_> {
     pub(super) fn decide(&self, number: c_long, operation: Operation) -> Result<Action, Failure> {
         let args = &self.call.args;
         if let Some(flags) = open_flags(operation, args) {
-            return self.open(operation, flags);
+            return Ok(Action::Rewrite(with_flags(operation, self.flags_for_image(flags))));
+        }
+        if let Some((buffer, layout)) = StatLayout::of_call(number) {
+            let correction =
+                Correction::BlockDevice { buffer: args[buffer], layout, number: self.disk.number };
+            return Ok(Action::Rewrite(Rewrite { on_success: Some(correction), ..Rewrite::default() }));
         }
 
         match (operation, number) {
             // The disk's name must not lead to a change of the image's name.
             (Operation::Unlink | Operation::UnlinkAt, _) => Err(Errno::BUSY.into()),
-            (_, libc::SYS_truncate) => self.with_state(|_, image| Err(image.refuse_truncation())),
+            (Operation::Truncate, _) => Err(Errno::INVAL.into()),
+            (Operation::Write { is_vector, offset }, _) => self.write(is_vector, offset),
             // After this error, programs copy with write(2).
             (_, libc::SYS_sendfile | libc::SYS_splice | libc::SYS_copy_file_range) => {
                 Err(Errno::INVAL.into())
             }
-            _ if !DESCRIPTOR_CALLS.contains(&number) => Ok(Action::Continue),
-            _ => match self.writable(args[0]) {
-                Some(file) => self.change(number, operation, &file),
-                None => Ok(Action::Continue),
-            },
+            (_, libc::SYS_fallocate) => {
+                let mode = FallocateFlags::from_bits_retain(args[1] as u32);
+                self.disk.allocate(&self.open_to_change()?, mode, args[2], args[3]).map_err(errno_of)?;
+                Ok(Action::Return(0))
+            }
+            (_, libc::SYS_ioctl) => self.ioctl(args[1] as u32, args[2]),
+            _ => Ok(Action::Continue),
         }
     }
 
@@ -131,73 +116,74 @@ impl DiskCall<'_> {
             _ => return Ok(()),
         };
 
-        let Some(file) = self.writable(opcode_and_fd >> 32) else { return Ok(()) };
-        let fitting = self.prepare_write(file.flags & libc::O_APPEND != 0, offset, length)?;
-        if fitting == length { Ok(()) } else { Err(Errno::NOSPC.into()) }
+        let appends = self.writable(opcode_and_fd >> 32)?.flags & libc::O_APPEND != 0;
+        if self.fit_write(appends, offset, length)? == length { Ok(()) } else { Err(Errno::NOSPC.into()) }
     }
 
-    fn caller(&self) -> Caller {
-        Caller(self.call.lookup.tracee.0 as u32)
+    /// Handles a call of fcntl(2) on a lock.
+    pub(super) fn lock(&self) -> Result<Action, Failure> {
+        let file = self.open_file(self.call.args[0])?;
+        disk_locks::redirect(self.call, file.position, self.size()?)
     }
 
-    /// Returns `None` for a descriptor through which the kernel refuses any change.
-    fn writable(&self, fd: u64) -> Option<OpenFileInfo> {
-        let file = OpenFileInfo::of(&self.call.lookup.tracee.link(fd as i32))?;
-        (file.flags & libc::O_ACCMODE != libc::O_RDONLY).then_some(file)
+    fn flags_for_image(&self, flags: i32) -> i32 {
+        // The kernel would drop the mark of a descriptor with `O_PATH`.
+        if flags & libc::O_PATH != 0 {
+            return flags & (libc::O_CLOEXEC | libc::O_DIRECTORY) | DISK_FLAG;
+        }
+
+        let mut ignored = libc::O_TRUNC | libc::O_APPEND;
+        if self.disk.is_read_only {
+            ignored |= libc::O_ACCMODE;
+        }
+        let open_direct = || File::options().read(true).custom_flags(libc::O_DIRECT).open(&self.disk.image);
+        if flags & libc::O_DIRECT != 0 && open_direct().is_err() {
+            ignored |= libc::O_DIRECT;
+        }
+        flags & !ignored | DISK_FLAG
     }
 
-    fn with_state<T>(
-        &self,
-        action: impl FnOnce(&mut OpenDisk, Image<'_>) -> io::Result<T>,
-    ) -> Result<T, Failure> {
-        let (disk, image) = &self.call.config.disks[self.disk];
-        let file = File::options().read(true).write(true).open(image).map_err(errno_of)?;
+    fn size(&self) -> Result<u64, Errno> {
+        Ok(fs::metadata(&self.disk.image).map_err(errno_of)?.len())
+    }
+
+    fn open_file(&self, fd: u64) -> Result<OpenFileInfo, Errno> {
+        OpenFileInfo::of(&self.call.lookup.tracee.link(fd as i32)).ok_or(Errno::BADF)
+    }
+
+    /// Fails unless the descriptor can change the disk.
+    fn writable(&self, fd: u64) -> Result<OpenFileInfo, Errno> {
+        self.disk.check_writable()?;
+        let file = self.open_file(fd)?;
+        if file.flags & libc::O_ACCMODE == libc::O_RDONLY { Err(Errno::BADF) } else { Ok(file) }
+    }
+
+    /// Opens the image, so that the tracer can carry out a change in place of the call.
+    fn open_to_change(&self) -> Result<File, Errno> {
+        self.writable(self.call.args[0])?;
+        File::options().write(true).open(&self.disk.image).map_err(errno_of)
+    }
+
+    fn ioctl(&self, request: u32, argument: u64) -> Result<Action, Failure> {
+        if CLONE_REQUESTS.contains(&request) {
+            return Err(Errno::XDEV.into());
+        }
 
         let tracee = self.call.lookup.tracee;
-        let process = tracee.status().main_thread.unwrap_or(tracee);
-        let mut states = self.call.open_disks.0.borrow_mut();
-        let state = states.entry((process, self.disk)).or_default();
-        Ok(action(state, Image { file: &file, disk }).map_err(errno_of)?)
-    }
-
-    fn open(&self, operation: Operation, flags: i32) -> Result<Action, Failure> {
-        if flags & libc::O_ACCMODE != libc::O_RDONLY {
-            self.with_state(|state, _| {
-                *state = OpenDisk::default();
-                if flags & libc::O_TRUNC != 0 {
-                    state.truncate_at_open(self.caller());
-                }
-                Ok(())
-            })?;
+        match self.disk.ioctl(self.size()?, request)? {
+            BlockRequest::Answer(bytes) => tracee.write(argument, &bytes)?,
+            BlockRequest::Discard => {
+                let image = self.open_to_change()?;
+                let range = tracee.read_words(argument, 2)?;
+                self.disk.discard(&image, range[0], range[1]).map_err(errno_of)?;
+            }
         }
-        Ok(Action::Rewrite(with_flags(operation, &self.call.args, flags & !(libc::O_TRUNC | OWN_PATH_FLAG))))
+        Ok(Action::Return(0))
     }
 
-    fn change(&self, number: c_long, operation: Operation, file: &OpenFileInfo) -> Result<Action, Failure> {
-        let [_, second, third, fourth, ..] = self.call.args;
-        match (operation, number) {
-            (Operation::Write { is_vector, offset }, _) => self.write(is_vector, offset, file),
-            (Operation::Truncate, _) => {
-                self.with_state(|state, image| state.truncate(image, self.caller(), second))?;
-                Ok(Action::Return(0))
-            }
-            (_, libc::SYS_fallocate) => {
-                let mode = FallocateFlags::from_bits_retain(second as u32);
-                let range = third..third.saturating_add(fourth);
-                self.with_state(|state, image| state.prepare_allocation(image, mode, range))?;
-                Ok(Action::Continue)
-            }
-            _ if second as u32 == libc::FICLONE as u32 => {
-                let source = self.call.lookup.tracee.link(third as i32);
-                self.with_state(|_, image| image.copy_from(Path::new(OsStr::from_bytes(&source))))?;
-                Ok(Action::Return(0))
-            }
-            _ => Err(Errno::INVAL.into()),
-        }
-    }
-
-    fn write(&self, is_vector: bool, offset: Offset, file: &OpenFileInfo) -> Result<Action, Failure> {
-        let [_, buffer, count, given_offset, _, write_flags] = self.call.args;
+    fn write(&self, is_vector: bool, offset: Offset) -> Result<Action, Failure> {
+        let [fd, buffer, count, given_offset, _, write_flags] = self.call.args;
+        let file = self.writable(fd)?;
         let length = if is_vector { self.vector_length(buffer, count)? } else { count };
         let mut appends = file.flags & libc::O_APPEND != 0;
         let start = match offset {
@@ -209,17 +195,16 @@ impl DiskCall<'_> {
             }
         };
 
-        match self.prepare_write(appends, start, length)? {
+        match self.fit_write(appends, start, length)? {
             fitting if fitting == length => Ok(Action::Continue),
             _ if is_vector => Err(Errno::NOSPC.into()),
             fitting => Ok(Action::Rewrite(Rewrite { values: vec![(2, fitting)], ..Rewrite::default() })),
         }
     }
 
-    fn prepare_write(&self, appends: bool, offset: u64, length: u64) -> Result<u64, Failure> {
-        self.with_state(|state, image| {
-            if appends { Err(image.refuse_append()) } else { state.prepare_write(image, offset, length) }
-        })
+    fn fit_write(&self, appends: bool, offset: u64, length: u64) -> Result<u64, Errno> {
+        let size = self.size()?;
+        self.disk.fit_write(size, if appends { size } else { offset }, length)
     }
 
     /// The total length of the `count` segments that `address` points to.

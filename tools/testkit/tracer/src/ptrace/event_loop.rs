@@ -12,11 +12,10 @@ use rustix::io::Errno;
 use rustix::process::{Pid, WaitOptions, WaitStatus, getpid, set_child_subreaper, wait};
 use uo2cb_shadow_socket::{Call, Connection, Reply, Request, Success, Target};
 use uo2cb_sys::mountinfo::Mounts;
-use uo2cb_sys::procfs::{STOP_SIGNALS, signal_bit};
+use uo2cb_sys::procfs::{STOP_SIGNALS, SleepingCall, signal_bit};
 
 use super::action::{Action, Args, Completion, Correction, Failure, Rewrite};
 use super::cpu::Registers;
-use super::disk_calls::OpenDisks;
 use super::intercept::Intercepted;
 use super::lookup::Lookup;
 use super::mount_table::MountTable;
@@ -24,7 +23,7 @@ use super::path_map::PathMap;
 use super::signals::{self, SignalState};
 use super::syscall_table::Syscall;
 use super::tracee::{Resume, Status, Tracee};
-use super::{filter, shadow_calls, spawn, syscall_table};
+use super::{disk_locks, filter, listings, shadow_calls, spawn, syscall_table};
 use crate::{Config, Error, Trees};
 
 /// How often the threads that wait for the node are checked for fatal signals.
@@ -76,7 +75,6 @@ pub struct Tracer {
     config: Config,
     map: PathMap,
     mount_table: MountTable,
-    open_disks: OpenDisks,
     threads: HashMap<Tracee, Thread>,
     /// `None` if the trees are mounted, or if the node has exited.
     node: Option<Connection>,
@@ -106,7 +104,6 @@ impl Tracer {
         let child = spawn::start(&filter::compile(node.is_some(), !config.disks.is_empty()), exec)?;
         let tracer = Self {
             mount_table: MountTable::new(&config.trees, &map, &mounts, node_pid),
-            open_disks: OpenDisks::default(),
             map,
             config,
             threads: HashMap::from([(Tracee(child.as_raw_pid()), Thread::default())]),
@@ -175,7 +172,6 @@ impl Tracer {
             thread.release_scratch();
         }
         self.waiting.retain(|_, call| call.tracee != tracee);
-        self.open_disks.forget(tracee);
     }
 
     fn thread(&mut self, tracee: Tracee) -> &mut Thread {
@@ -190,8 +186,7 @@ impl Tracer {
 
     fn intercepted(&self, tracee: Tracee, args: Args) -> Intercepted<'_> {
         let lookup = Lookup { map: &self.map, tracee };
-        let Self { config, mount_table, open_disks, .. } = self;
-        Intercepted { config, mount_table, open_disks, lookup, args }
+        Intercepted { config: &self.config, mount_table: &self.mount_table, lookup, args }
     }
 
     fn handle_stop(&mut self, tracee: Tracee, status: libc::c_int) -> Result<(), Error> {
@@ -267,7 +262,7 @@ impl Tracer {
     }
 
     fn sleeps_in_mount(&self, tracee: Tracee) -> bool {
-        let Some((number, args)) = tracee.sleeping_call() else { return false };
+        let Some(SleepingCall { number, args, .. }) = tracee.sleeping_call() else { return false };
         tracee.status().is_uninterruptible && self.intercepted(tracee, args).is_on_mount(number)
     }
 
@@ -421,6 +416,7 @@ impl Tracer {
     /// Handles the end of an injected call. The program and a restarted call both rely on the original arguments.
     fn restore_registers(&mut self, tracee: Tracee) {
         let thread = self.thread(tracee);
+        let scratch = thread.scratch.unwrap_or_default();
         thread.release_scratch();
         let Some((injected, saved)) = thread.injected.take() else { return };
         let Some(result) = Registers::get(tracee).map(|current| current.result()) else { return };
@@ -432,12 +428,10 @@ impl Tracer {
                 thread.pool.borrow_mut().push(result as u64);
                 registers = saved.rewound();
             }
-            Injected::Rewritten(Some(Correction::FileSystemType { buffer, magic })) => {
-                // The kernel has just written to this address.
-                let _ = tracee.write(buffer, &magic.to_ne_bytes());
-            }
-            Injected::Rewritten(Some(Correction::Return(value))) => {
-                registers = saved.with_result(value as i64)
+            Injected::Rewritten(Some(correction)) => {
+                let corrected = correct(tracee, correction, result as u64, scratch);
+                registers =
+                    saved.with_result(corrected.map_or(-i64::from(libc::EFAULT), |value| value as i64));
             }
             Injected::Rewritten(None) => {}
         }
@@ -544,6 +538,25 @@ impl Tracer {
 
         self.perform(tracee, registers, action)
     }
+}
+
+/// Changes the outcome of a call that has succeeded with `result`, and returns its new result. `scratch` is the call's
+/// scratch area.
+fn correct(tracee: Tracee, correction: Correction, result: u64, scratch: u64) -> Result<u64, Failure> {
+    match correction {
+        Correction::FileSystemType { buffer, magic } => tracee.write(buffer, &magic.to_ne_bytes())?,
+        Correction::BlockDevice { buffer, layout, number } => {
+            let mut bytes = tracee.read(buffer, layout.bytes())?;
+            layout.show_block_device(&mut bytes, number);
+            tracee.write(buffer, &bytes)?;
+        }
+        Correction::FoundLock { buffer } => disk_locks::return_found_lock(tracee, scratch, buffer)?,
+        Correction::AddedEntries { link, buffer, entries } => {
+            return Ok(result + listings::append(tracee, &link, buffer + result, entries)? as u64);
+        }
+        Correction::Return(value) => return Ok(value),
+    }
+    Ok(result)
 }
 
 /// Blocks SIGCHLD, and returns a descriptor that is readable while the signal is pending.

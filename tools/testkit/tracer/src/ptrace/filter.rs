@@ -7,19 +7,22 @@ use uo2cb_sys::seccomp::{ARCH_OFFSET, NUMBER_OFFSET, argument_offset, jump, load
 
 use super::cpu::AUDIT_ARCH;
 use super::disk_calls::{CLONE_REQUESTS, DESCRIPTOR_CALLS};
+use super::disk_locks;
 use super::syscall_table::{LAST_KNOWN, Syscall, Timeout, Wait, describe};
+use crate::file_disk::BLOCK_REQUESTS;
 
 /// If only some uses of a call matter, returns the index of the argument that tells them apart, a comparison, and
 /// the operands that select a use.
-fn condition(number: c_long) -> Option<(u32, u32, &'static [u32])> {
+fn condition(number: c_long) -> Option<(u32, u32, Vec<u32>)> {
     if let Some(Syscall::Wait(Wait { timeout: Timeout::Milliseconds(index), .. })) = describe(number) {
-        return Some((index as u32, BPF_JSET, &[u32::MAX]));
+        return Some((index as u32, BPF_JSET, vec![u32::MAX]));
     }
     match number {
-        libc::SYS_mmap => Some((3, BPF_JSET, &[libc::MAP_SHARED as u32])),
-        libc::SYS_ioctl => Some((1, BPF_JEQ, &CLONE_REQUESTS)),
-        libc::SYS_prctl => Some((0, BPF_JEQ, &[libc::PR_SET_DUMPABLE as u32])),
-        libc::SYS_sendto => Some((5, BPF_JSET, &[u32::MAX])),
+        libc::SYS_mmap => Some((3, BPF_JSET, vec![libc::MAP_SHARED as u32])),
+        libc::SYS_ioctl => Some((1, BPF_JEQ, [&CLONE_REQUESTS[..], &BLOCK_REQUESTS].concat())),
+        libc::SYS_fcntl => Some((1, BPF_JEQ, disk_locks::COMMANDS.into())),
+        libc::SYS_prctl => Some((0, BPF_JEQ, vec![libc::PR_SET_DUMPABLE as u32])),
+        libc::SYS_sendto => Some((5, BPF_JSET, vec![u32::MAX])),
         _ => None,
     }
 }
@@ -37,16 +40,17 @@ pub(super) fn compile(has_shadow: bool, has_disks: bool) -> Vec<sock_filter> {
     ];
 
     for number in 0..=LAST_KNOWN {
-        let can_change_disk = has_disks && DESCRIPTOR_CALLS.contains(&number);
+        let is_disk_call = has_disks && DESCRIPTOR_CALLS.contains(&number);
         let body = match (describe(number), condition(number)) {
             (None, _) => continue,
-            (Some(call), _) if call.needs_shadow() && !has_shadow && !can_change_disk => continue,
+            (Some(call), _) if call.needs_shadow() && !has_shadow && !is_disk_call => continue,
+            (Some(Syscall::Lock | Syscall::ReadDirectory), _) if !has_disks => continue,
             (Some(Syscall::Denied(errno)), _) => vec![fail(errno)],
             (Some(_), None) => vec![ret(libc::SECCOMP_RET_TRACE)],
             (Some(_), Some((argument, comparison, operands))) => {
                 let mut body = vec![load(argument_offset(argument))];
                 for operand in operands {
-                    body.extend([jump(comparison, *operand, 0, 1), ret(libc::SECCOMP_RET_TRACE)]);
+                    body.extend([jump(comparison, operand, 0, 1), ret(libc::SECCOMP_RET_TRACE)]);
                 }
                 body.push(ret(libc::SECCOMP_RET_ALLOW));
                 body

@@ -9,11 +9,12 @@ use uo2cb_shadow_socket::TreeKind;
 
 use super::action::{Action, Args, Correction, Failure, Rewrite};
 use super::cpu::LEGACY_READS;
-use super::disk_calls::{self, DiskCall, OpenDisks};
+use super::disk_calls::DiskCall;
 use super::lookup::{Entry, Found, Lookup, Place, is_in_process_dir};
 use super::mount_table::MountTable;
 use super::shadow_calls::{self, ShadowCall};
 use super::syscall_table::{Follow, Operand, Operation, Syscall, Wait, describe};
+use super::{disk_locks, listings};
 use crate::{Config, HOSTNAME_FILE, semaphores};
 
 /// The size of each of the six fields of `struct utsname`.
@@ -29,7 +30,6 @@ const MAX_AIO_REQUESTS: u64 = 65536;
 pub(super) struct Intercepted<'a> {
     pub(super) config: &'a Config,
     pub(super) mount_table: &'a MountTable,
-    pub(super) open_disks: &'a OpenDisks,
     pub(super) lookup: Lookup<'a>,
     pub(super) args: Args,
 }
@@ -79,6 +79,8 @@ impl Intercepted<'_> {
             }
             Syscall::SetDumpable | Syscall::SignalReturn => Ok(Action::Continue),
             Syscall::IoSubmit => self.io_submit(),
+            Syscall::Lock => self.lock(),
+            Syscall::ReadDirectory => Ok(listings::read_directory(self)),
             Syscall::Denied(errno) => Err(Errno::from_raw_os_error(errno).into()),
         }
     }
@@ -143,14 +145,11 @@ impl Intercepted<'_> {
 
         let mut rewrite = Rewrite::default();
         match (operation, &found.place) {
-            (_, &Place::Disk(disk)) => match (DiskCall { call: self, disk }).decide(number, operation)? {
+            (_, &Place::Disk(disk)) => match self.disk_call(disk).decide(number, operation)? {
                 Action::Rewrite(changed) => rewrite = changed,
                 Action::Continue => {}
                 other => return Ok(other),
             },
-            (_, Place::Outside) if self.lookup.map.disk_of_image(&found.real).is_some() => {
-                rewrite = disk_calls::on_image(operation, &self.args);
-            }
             (Operation::Statfs, Place::Mounted(tree) | Place::Shadow(Entry { tree, .. })) => {
                 rewrite.on_success =
                     Some(Correction::FileSystemType { buffer: self.args[1], magic: magic(*tree) });
@@ -318,13 +317,26 @@ impl Intercepted<'_> {
         Ok(Action::Rewrite(rewrite))
     }
 
+    fn disk_call(&self, index: usize) -> DiskCall<'_> {
+        DiskCall { call: self, disk: &self.config.disks[index] }
+    }
+
+    fn lock(&self) -> Result<Action, Failure> {
+        // The command's own seccomp filter can cause a stop at any fcntl(2).
+        let is_lock = disk_locks::COMMANDS.contains(&(self.args[1] as u32));
+        match self.lookup.descriptor(self.args[0] as i32)?.place {
+            Place::Disk(disk) if is_lock => self.disk_call(disk).lock(),
+            _ => Ok(Action::Continue),
+        }
+    }
+
     fn io_submit(&self) -> Result<Action, Failure> {
         let tracee = self.lookup.tracee;
         for request in tracee.read_words(self.args[2], self.args[1].min(MAX_AIO_REQUESTS) as usize)? {
             let fd = tracee.read_words(request.wrapping_add(AIO_FILDES_OFFSET), 1)?[0] as i32;
             match self.lookup.descriptor(fd)?.place {
                 Place::Shadow(_) => return Err(Errno::INVAL.into()),
-                Place::Disk(disk) => DiskCall { call: self, disk }.submit(request)?,
+                Place::Disk(disk) => self.disk_call(disk).submit(request)?,
                 _ => {}
             }
         }

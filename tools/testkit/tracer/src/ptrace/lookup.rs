@@ -8,7 +8,7 @@ use rustix::io::Errno;
 use uo2cb_shadow_socket::{AttributeId, Target, TreeKind};
 
 use super::action::Failure;
-use super::disk_calls::OWN_PATH_FLAG;
+use super::disk_calls::DISK_FLAG;
 use super::path_map::PathMap;
 use super::syscall_table::Follow;
 use super::tracee::{OpenFileInfo, Tracee};
@@ -128,7 +128,7 @@ impl Lookup<'_> {
     /// The disk that the link in /proc with this text leads to.
     fn disk_of(&self, link: &[u8], text: &[u8]) -> Option<usize> {
         let disk = self.map.disk_of_image(text)?;
-        (OpenFileInfo::of(link)?.flags & OWN_PATH_FLAG == 0).then_some(disk)
+        (OpenFileInfo::of(link)?.flags & DISK_FLAG != 0).then_some(disk)
     }
 
     /// The visible path for a link in /proc, if that differs from the link's text.

@@ -12,7 +12,7 @@ use crate::{Config, MOUNT_TABLES, Trees};
 pub(super) struct PathMap {
     /// Pairs of a visible and a real path, with the longest visible path first.
     pairs: Vec<(Vec<u8>, Vec<u8>)>,
-    /// The pairs of [`Config::disks`], in their order. They are among `pairs` too.
+    /// The paths and images of [`Config::disks`], in their order. They are among `pairs` too.
     pub(super) disks: Vec<(Vec<u8>, Vec<u8>)>,
     roots: [(TreeKind, Vec<u8>); 3],
     /// The FUSE mount points of this node and of all others.
@@ -41,7 +41,10 @@ pub(super) fn mount_table_name(visible: &[u8]) -> Option<&'static str> {
 impl PathMap {
     pub(super) fn new(config: &Config, mounts: &Mounts) -> Self {
         let to_bytes = |(visible, real): &(PathBuf, PathBuf)| (bytes(visible.clone()), bytes(real.clone()));
-        let mut pairs: Vec<_> = config.disks.iter().chain(&config.redirections).map(to_bytes).collect();
+        let disks: Vec<_> =
+            config.disks.iter().map(|disk| (bytes(disk.path.clone()), bytes(disk.image.clone()))).collect();
+        let mut pairs: Vec<_> =
+            disks.iter().cloned().chain(config.redirections.iter().map(to_bytes)).collect();
         pairs.sort_by_key(|(visible, _)| std::cmp::Reverse(visible.len()));
 
         let open_dir = match &config.trees {
@@ -52,7 +55,7 @@ impl PathMap {
             mounts.iter().filter(|mount| mount.ours).map(|mount| bytes(mount.point.clone())).collect();
         Self {
             pairs,
-            disks: config.disks.iter().map(to_bytes).collect(),
+            disks,
             mount_points,
             roots: TreeKind::ALL.map(|tree| (tree, bytes(config.trees.root(tree)))),
             open_dir,
@@ -82,9 +85,9 @@ impl PathMap {
         self.disks.iter().position(|(_, image)| image == real)
     }
 
-    /// Like [`disk_of_image`](Self::disk_of_image), for the visible path of a disk.
+    /// The index of the disk with this visible path.
     pub(super) fn disk_at(&self, visible: &[u8]) -> Option<usize> {
-        self.disk_of_image(&self.disks.iter().find(|(disk, _)| disk == visible)?.1)
+        self.disks.iter().position(|(disk, _)| disk == visible)
     }
 
     /// Whether a pair lies below `visible`. Such a directory is searchable even if the host lacks it.
@@ -121,6 +124,7 @@ mod tests {
             redirections: pairs.map(|(visible, real)| (visible.into(), real.into())).into(),
             trees: Trees::Shadow("/s".into()),
             disks: Vec::new(),
+            listed: Vec::new(),
             semaphores: PathBuf::new(),
         };
         let map = PathMap::new(&config, &Mounts::default());

@@ -127,6 +127,10 @@ pub(super) enum Syscall {
     Semget,
     SetDumpable,
     IoSubmit,
+    /// fcntl(2), with a command for a lock.
+    Lock,
+    /// getdents64(2).
+    ReadDirectory,
     /// rt_sigreturn(2), which restores the result of the call that the handler has interrupted.
     SignalReturn,
     /// The call would bypass the tracer, so it always fails with this errno.
@@ -239,6 +243,8 @@ pub(super) fn describe(number: c_long) -> Option<Syscall> {
         libc::SYS_prctl => return Some(Syscall::SetDumpable),
         libc::SYS_rt_sigreturn if !cpu::KEEPS_CALL_NUMBER => return Some(Syscall::SignalReturn),
         libc::SYS_io_submit => return Some(Syscall::IoSubmit),
+        libc::SYS_fcntl => return Some(Syscall::Lock),
+        libc::SYS_getdents64 => return Some(Syscall::ReadDirectory),
         libc::SYS_openat2 | libc::SYS_io_uring_setup | SYS_IO_PGETEVENTS => {
             return Some(Syscall::Denied(libc::ENOSYS));
         }

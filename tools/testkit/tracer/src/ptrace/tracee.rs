@@ -9,9 +9,9 @@ use nix::sys::ptrace;
 use nix::unistd::Pid;
 use rustix::io::Errno;
 use uo2cb_sys::process_memory;
-use uo2cb_sys::procfs::{self, SignalSets};
+use uo2cb_sys::procfs::{self, SignalSets, SleepingCall};
 
-use super::action::{Args, Failure};
+use super::action::Failure;
 
 /// The ways to end a stop. nix has no `PTRACE_LISTEN`, and cannot pass on a real-time signal.
 #[derive(Clone, Copy)]
@@ -154,15 +154,8 @@ impl Tracee {
         }
     }
 
-    /// The number and the arguments of the call in which the thread sleeps. The thread need not be stopped.
-    pub(super) fn sleeping_call(self) -> Option<(c_long, Args)> {
-        let text = self.proc_text("syscall");
-        let mut words = text.split_whitespace();
-        let number = words.next()?.parse().ok()?;
-        let mut args = Args::default();
-        for arg in &mut args {
-            *arg = u64::from_str_radix(words.next()?.strip_prefix("0x")?, 16).ok()?;
-        }
-        Some((number, args))
+    /// The thread need not be stopped.
+    pub(super) fn sleeping_call(self) -> Option<SleepingCall> {
+        SleepingCall::parse(&self.proc_text("syscall"))
     }
 }

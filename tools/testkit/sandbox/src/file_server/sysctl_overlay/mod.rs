@@ -36,7 +36,7 @@ const FUSE_THREADS: usize = 3;
 /// No settings file accepts more than a page.
 const MAX_VALUE_LEN: usize = 4096;
 
-const MOUNT_SPEC: MountSpec = MountSpec { source: "apart", subtype: "apart", noexec: false };
+const MOUNT_SPEC: MountSpec = MountSpec { source: "none", subtype: "apart", noexec: false };
 
 /// The differences between the overlay and the underlying kernel directory. Paths are relative to that
 /// directory.
