@@ -126,6 +126,8 @@ unit h@ 'ExecStart=true'; systemctl start h@ 2>/dev/null; echo $? => 1
 
 printf '#!/bin/sh\nsystemctl show i >/dev/null; exec systemctl $1 i' >/etc/init.d/i; chmod +x /etc/init.d/i; systemctl is-active i => inactive
 systemctl start i 2>&1 | grep -o 'one of its own commands' => one of its own commands
+unit o2cb 'RemainAfterExit=yes\nExecStart=/etc/init.d/o2cb start\nExecStop=/etc/init.d/o2cb stop'; systemctl start o2cb; systemctl show -p SubState o2cb => SubState=exited
+systemctl stop o2cb; systemctl show -p SubState o2cb => SubState=dead
 printf '[service]\nExecStart=/bin/true\n' >/etc/systemd/system/o2cb.service; systemctl start o2cb 2>/dev/null; echo $? => 1
 "#;
 

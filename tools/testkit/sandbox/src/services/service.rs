@@ -111,10 +111,9 @@ impl Service {
 
     /// Whether systemd would report an active service as `running` instead of `exited`.
     pub(super) fn is_long_running(&self) -> bool {
-        if self.unit.name == O2CB {
-            return !disabled_start::is_active();
-        }
-        self.script().is_some() && !self.is_stack()
+        let leaves_process =
+            if self.unit.name == O2CB { !disabled_start::is_active() } else { !self.is_stack() };
+        leaves_process && self.script().is_some()
     }
 
     pub(super) fn can_reload(&self) -> bool {
