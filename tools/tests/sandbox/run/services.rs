@@ -192,6 +192,12 @@ printf 'O2CB_ENABLED=true\nO2CB_BOOTCLUSTER=c\n' >/etc/default/o2cb; systemctl s
 systemctl restart o2cb; o2cb cluster-status c => Cluster 'c' is online
 "#;
 
+const NEW_CLUSTER_WITHOUT_MODULES: &str = r#"
+o2cb add-cluster c; o2cb add-node c n1 --ip 127.0.0.1; systemctl is-active o2cb => active
+printf 'O2CB_ENABLED=true\nO2CB_BOOTCLUSTER=c\n' >/etc/default/o2cb; systemctl start o2cb; lsmod | grep -c ocfs2 => 0
+systemctl restart o2cb; o2cb cluster-status c => Cluster 'c' is online
+"#;
+
 const STOP_BY_SCRIPT: &str = r#"
 /etc/init.d/o2cb stop >/dev/null; o2cb add-cluster c; o2cb add-node c n1 --ip 127.0.0.1; systemctl is-active o2cb => inactive
 printf 'O2CB_ENABLED=true\nO2CB_BOOTCLUSTER=c\n' >/etc/default/o2cb; systemctl start o2cb; o2cb cluster-status c => Cluster 'c' is online
@@ -205,6 +211,9 @@ fn debian_has_started_the_unconfigured_service_at_boot(user: User) {
         let (_env, command) = user.command(&["--hostname", "n1"]);
         check_table(command, rows);
     }
+
+    let (_env, command) = user.command(&["--hostname", "n1", "--modules-unloaded"]);
+    check_table(command, NEW_CLUSTER_WITHOUT_MODULES);
 }
 for_each_user!(debian_has_started_the_unconfigured_service_at_boot, ignore = "host tier: needs ocfs2-tools");
 

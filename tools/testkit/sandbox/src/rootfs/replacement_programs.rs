@@ -163,7 +163,7 @@ pub(crate) fn install(program: &Path, sandbox: &Sandbox) -> io::Result<()> {
         }
         None => fs::create_dir(STATE)?,
     }
-    services::set_up(&sandbox.trees)
+    services::set_up()
 }
 
 /// The name and text of each replacement that is not one of the [`HELPERS`].

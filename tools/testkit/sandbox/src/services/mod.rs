@@ -19,7 +19,6 @@ use std::path::Path;
 
 use rustix::mount::mount_bind;
 
-use crate::config::TreeSource;
 use crate::paths::INTERNAL_DIR;
 
 pub(crate) use systemctl::systemctl;
@@ -32,7 +31,7 @@ pub(crate) fn configuration_dirs() -> impl Iterator<Item = &'static str> {
 
 /// Makes PID 1 appear as systemd, and restores which units are enabled or masked. Call this after /etc has
 /// been made private.
-pub(crate) fn set_up(trees: &TreeSource) -> io::Result<()> {
+pub(crate) fn set_up() -> io::Result<()> {
     // Ansible selects its service backend according to /proc/1/comm.
     let name = Path::new(INTERNAL_DIR).join("init-name");
     fs::write(&name, "systemd\n")?;
@@ -42,10 +41,5 @@ pub(crate) fn set_up(trees: &TreeSource) -> io::Result<()> {
     fs::create_dir_all(unit::RUNTIME_UNITS)?;
     unit_enablement::restore().map_err(|fail| io::Error::other(fail.message))?;
     disabled_start::hook_init_script()?;
-
-    // `--modules-unloaded` emulates a host on which nothing has started o2cb yet.
-    if !matches!(trees, TreeSource::Start { modules_unloaded: true, .. }) {
-        disabled_start::record_boot()?;
-    }
-    Ok(())
+    disabled_start::record_boot()
 }
