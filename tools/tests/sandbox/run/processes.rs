@@ -4,6 +4,7 @@ use std::process::Stdio;
 
 use super::fixture::{require_root_sandbox, require_sandbox, wrap_in_shell};
 use crate::common::processes::{KillOnDrop, wait_for_exit};
+use crate::common::table::check_table;
 use crate::common::{User, expect_exit, for_each_user, kill, ok, stdout_lines, text, wait_for_termination};
 
 fn signals_reach_the_command(user: User) {
@@ -135,3 +136,17 @@ fn parallel_commands_have_different_pids(user: User) {
     assert_eq!(std::collections::BTreeSet::from(pids).len(), 3);
 }
 for_each_user!(parallel_commands_have_different_pids, needs(Fuse, Namespaces));
+
+/// Since Linux 6.14, a new PID namespace has the highest possible limit instead of its parent's.
+fn pids_stay_below_the_limit_of_the_host(user: User) {
+    require_sandbox(user);
+    let limit = std::fs::read_to_string("/proc/sys/kernel/pid_max").unwrap();
+
+    let (_env, mut command) = user.command(&[]);
+    command.env("LIMIT", limit.trim());
+    let rows = "
+        cat /proc/sys/kernel/pid_max | grep -cx $LIMIT => 1
+        test $$ -lt $LIMIT && echo below => below";
+    check_table(command, rows);
+}
+for_each_user!(pids_stay_below_the_limit_of_the_host, needs(Fuse, Namespaces));

@@ -51,6 +51,9 @@ pub fn create_ipc() -> io::Result<File> {
 /// Creates PID and time namespaces for this process's children, entering a user namespace first if necessary.
 /// Returns the network namespace that the children must join, if any.
 pub(crate) fn prepare(sandbox: &Sandbox) -> Result<Option<File>, CommandError> {
+    // Init cannot read this value itself.
+    pid_offset::host_pid_max();
+
     let other = match &sandbox.net {
         Net::OfProcess(pid) => Some(open_namespaces(*pid)?),
         Net::Private | Net::Host | Net::Entered => None,

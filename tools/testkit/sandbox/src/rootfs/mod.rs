@@ -32,7 +32,7 @@ use crate::disks::{Disk, file_disks, loop_images};
 use crate::dlm;
 use crate::file_server::StartingFileServer;
 use crate::kernel_modules::configfs_passthrough;
-use crate::namespaces::pid_offset::PidOffset;
+use crate::namespaces::pid_offset::{PidOffset, inherit_pid_max};
 use crate::paths::{
     CONFIG, DEBUGFS, DLM, PERSISTENT_ETC, RUNTIME_DIR, SYSFS, backup_mount, in_root, link_current_system,
 };
@@ -72,6 +72,7 @@ pub(crate) fn build(sandbox: &Sandbox, disks: &[Disk], program: &Path) -> io::Re
     let root = Path::new("/proc");
     mount_tmpfs(root, "0755")?;
     mount_proc(&root.join("proc"))?;
+    inherit_pid_max(&root.join("proc"));
     if let Some(offset) = pid_offset {
         offset.apply(&root.join("proc"));
     }
