@@ -71,6 +71,26 @@ fn private_files_do_not_reach_the_host() {
 }
 
 #[test]
+fn the_settings_of_other_distributions_are_private_even_if_the_host_lacks_them() {
+    let labs = lab("--nodes 1 --mode user");
+    let name = labs.dir.path().file_name().unwrap().to_str().unwrap();
+
+    for dir in ["/etc/sysconfig", "/etc/conf.d"] {
+        // The init script chooses its file by the directories that exist.
+        let on_host = if Path::new(dir).exists() { "present" } else { "missing" };
+        let rows = format!(
+            "test -e {dir} && echo present || echo missing => {on_host}
+            mkdir -p {dir}; echo private >{dir}/{name}; cat {dir}/{name} => private"
+        );
+
+        for arguments in ["run", "lab run 1"] {
+            check_successful_rows(forced(&labs, arguments), &parse_table(&rows));
+            assert!(!Path::new(dir).join(name).exists(), "{arguments}: {dir}");
+        }
+    }
+}
+
+#[test]
 fn the_shadow_cannot_be_changed_under_its_real_path() {
     let env = TestEnv::new();
     let shadow = "$UO2CB_RUNTIME_DIR/../shadow/config/cluster";

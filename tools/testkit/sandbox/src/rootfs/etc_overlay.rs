@@ -82,7 +82,8 @@ pub(crate) fn install(persistent: bool) -> io::Result<()> {
 
 /// Bind-mounts o2cb's settings directories from `store` into /etc.
 fn bind_o2cb_settings(store: &Path, persistent: bool) -> io::Result<()> {
-    for (target, stored) in store_o2cb_settings(store, persistent)? {
+    let pairs = store_o2cb_settings(store, persistent)?;
+    for (target, stored) in pairs.into_iter().filter(|(_, stored)| stored.is_dir()) {
         fs::create_dir_all(&target).map_err(with_path(&target))?;
         mount_bind(&stored, &target).map_err(with_path(&target))?;
     }
@@ -92,6 +93,8 @@ fn bind_o2cb_settings(store: &Path, persistent: bool) -> io::Result<()> {
 /// Copies each of o2cb's settings directories from /etc to `store`, unless it is there already. Returns the pairs of
 /// a directory and its copy. An ordinary user can change the copies. No symlink to a file and no mount in the copies
 /// leads to the host's files.
+///
+/// If the host lacks /etc/sysconfig or /etc/conf.d, so does `store`, because programs infer the distribution from them.
 pub(crate) fn store_o2cb_settings(store: &Path, persistent: bool) -> io::Result<Vec<(PathBuf, PathBuf)>> {
     let mut pairs = Vec::new();
     for name in O2CB_DIRS {
@@ -102,8 +105,6 @@ pub(crate) fn store_o2cb_settings(store: &Path, persistent: bool) -> io::Result<
                 copy_settings(&original, store, &stored, persistent)?;
             } else if O2CB_DIRS[..2].contains(&name) {
                 fs::create_dir_all(&stored)?;
-            } else {
-                continue;
             }
         }
         pairs.push((original, stored));
