@@ -12,6 +12,7 @@ use uo2cb_sandbox::reset::InitialState;
 use uo2cb_test_support::restriction::deny_call;
 
 use crate::common::labs::require_namespaces;
+use crate::common::table::check_table;
 use crate::common::{TestEnv, User, assert_contains_all, expect_error, fails, for_each_user, ok};
 
 const CLUSTER: &str = "--heartbeat-mode user --nodes n1=192.0.2.1,n2=192.0.2.2 --local n1 --region R";
@@ -58,6 +59,29 @@ fn locks_sysctls_and_units_are_restored(user: User) {
     ok(&mut script(&env, CLUSTER, include_str!("restore_locks_sysctls_units.sh")));
 }
 
+/// The pytest plugin refuses a fixture with a wider scope if it adds a line to this list.
+fn settings_are_listed_as_changes_while_they_differ(user: User) {
+    let env = sandbox_env(user);
+    let rows = "
+        changes => none
+        cat /proc/sys/kernel/panic >old; cat old >/proc/sys/kernel/panic; changes => none
+        echo 77 >/proc/sys/kernel/panic; changes => /proc/sys/kernel/panic 77
+        echo 78 >/proc/sys/kernel/panic; changes => /proc/sys/kernel/panic 78
+        cat old >/proc/sys/kernel/panic; changes => none
+        echo 77 >/proc/sys/net/ipv4/ip_default_ttl; changes => /proc/sys/net/ipv4/ip_default_ttl 77
+        uo2cb reset; changes => none
+        echo 77 >/sys/class/net/lo/tx_queue_len; changes => /sys/devices/virtual/net/lo/tx_queue_len 77
+        uo2cb reset; changes => none
+        echo 77 >/proc/sys/fs/ocfs2/nm/hb_ctl_path; changes => /proc/sys/fs/ocfs2/nm/hb_ctl_path 77
+        uo2cb reset; cat /proc/sys/fs/ocfs2/nm/hb_ctl_path => /sbin/ocfs2_hb_ctl";
+
+    let changes = "changes() { uo2cb reset --list-changes | grep . || echo none; };";
+    let rows: String = rows.lines().skip(1).map(|row| format!("{changes}{row}\n")).collect();
+    let mut command = env.command("run");
+    command.env("PATH", "/usr/sbin:/usr/bin:/sbin:/bin");
+    check_table(command, &rows);
+}
+
 fn modules_and_mounts_are_restored(user: User) {
     let env = sandbox_env(user);
     let load = "modprobe ocfs2_stack_o2cb; mount -t configfs configfs /sys/kernel/config
@@ -72,6 +96,7 @@ fn modules_and_mounts_are_restored(user: User) {
 
 for_each_user!(the_sandbox_restores_its_files, needs(Fuse, Namespaces));
 for_each_user!(locks_sysctls_and_units_are_restored, needs(Fuse, Namespaces));
+for_each_user!(settings_are_listed_as_changes_while_they_differ, needs(Fuse, Namespaces));
 for_each_user!(modules_and_mounts_are_restored, needs(Fuse, Namespaces));
 
 #[needs(Fuse, Namespaces)]

@@ -5,6 +5,7 @@
 
 mod mounts;
 mod semaphores;
+mod settings;
 
 use std::collections::BTreeSet;
 use std::ffi::{OsStr, OsString};
@@ -20,10 +21,9 @@ use uo2cb_sys::error::CommandError;
 
 use self::mounts::SavedMounts;
 use crate::config::Sandbox;
-use crate::file_server::sysctl_overlay::originals_dir;
 use crate::paths::{
-    CLUSTER_CONF, CONFIG, DLM, RESET_MARKER, RUNTIME_DIR, STATE, WRITTEN_SETTINGS, backup_mount, dir_entries,
-    files_dir, in_root,
+    CLUSTER_CONF, CONFIG, DLM, RESET_MARKER, RUNTIME_DIR, STATE, WRITTEN_SETTINGS, backup_mount, files_dir,
+    in_root,
 };
 use crate::rootfs::shared_paths;
 use crate::support::errors::{ignore_missing, with_path};
@@ -48,7 +48,6 @@ enum SandboxKind {
         /// The result of [`namespace_ids`].
         ids: Vec<PathBuf>,
         hostname: OsString,
-        hb_ctl_path: Vec<u8>,
         mounts: SavedMounts,
     },
     Fallback {
@@ -104,10 +103,6 @@ fn hostname() -> OsString {
     OsStr::from_bytes(uname().nodename().to_bytes()).into()
 }
 
-fn hb_ctl_path() -> Vec<u8> {
-    fs::read("/proc/sys/fs/ocfs2/nm/hb_ctl_path").unwrap_or_default()
-}
-
 /// One line for each file of the daemon's trees and for each hold. This makes no call on the trees.
 fn describe_node(client: &mut Client) -> Result<BTreeSet<String>, Failure> {
     let entries = client.snapshot()?.entries.into_iter();
@@ -131,12 +126,7 @@ impl InitialState {
             SavedFiles::save(Path::new("/"), paths, &shared_paths::paths(&shared, !sandbox.is_trial))?;
 
         let mounts = SavedMounts::save(modules_unloaded)?;
-        let kind = SandboxKind::Namespaces {
-            ids: namespace_ids()?,
-            hostname: hostname(),
-            hb_ctl_path: hb_ctl_path(),
-            mounts,
-        };
+        let kind = SandboxKind::Namespaces { ids: namespace_ids()?, hostname: hostname(), mounts };
         Self::write(files, kind, Path::new(RUNTIME_DIR))
     }
 
@@ -199,22 +189,18 @@ impl InitialState {
 
         let top = match &self.kind {
             SandboxKind::Fallback { semaphores } => fallback_files_dir(Path::new(semaphores)),
-            SandboxKind::Namespaces {
-                hostname: initial_hostname, hb_ctl_path: initial_path, mounts, ..
-            } => {
+            SandboxKind::Namespaces { hostname: initial_hostname, mounts, .. } => {
                 changes.extend(mounts.changes().map_err(failed)?);
                 if hostname() != *initial_hostname {
                     changes.push(format!("host name {:?}", hostname()));
                 }
-                if hb_ctl_path() != *initial_path {
-                    changes.push(format!("hb_ctl_path {}", hb_ctl_path().escape_ascii()));
-                }
+                changes.extend(settings::changes().map_err(failed)?);
                 "/".into()
             }
         };
 
         for file in self.files.changes(&top).map_err(failed)? {
-            // `o2cb remove-cluster` leaves an empty file. A written setting stays even if it gets its old value again.
+            // `o2cb remove-cluster` leaves an empty file. Settings have been compared by their values.
             // Stopping the unconfigured service is a cleanup.
             let is_harmless = file.is_new_and_empty && file.path.ends_with(&CLUSTER_CONF[1..])
                 || file.path.starts_with(WRITTEN_SETTINGS)
@@ -242,10 +228,7 @@ impl InitialState {
             }
             SandboxKind::Namespaces { hostname: initial_hostname, mounts, .. } => {
                 mounts.restore()?;
-                restore_sysctls(
-                    &originals_dir(&Path::new(WRITTEN_SETTINGS).join("proc")),
-                    Path::new("/proc/sys"),
-                )?;
+                settings::restore_in_kernel()?;
                 if hostname() != *initial_hostname {
                     sethostname(initial_hostname.as_bytes())?;
                 }
@@ -258,22 +241,4 @@ impl InitialState {
             }
         }
     }
-}
-
-/// Writes back the sysctls of the sandbox's own namespaces, which the kernel stores itself.
-fn restore_sysctls(originals: &Path, sysctls: &Path) -> io::Result<()> {
-    for entry in dir_entries(originals) {
-        let sysctl = sysctls.join(entry.file_name());
-        if entry.file_type()?.is_dir() {
-            restore_sysctls(&entry.path(), &sysctl)?;
-            continue;
-        }
-
-        // A sysctl disappears with its network interface.
-        let original = fs::read(entry.path())?;
-        if fs::read(&sysctl).is_ok_and(|current| current != original) {
-            fs::write(&sysctl, original).map_err(with_path(&sysctl))?;
-        }
-    }
-    Ok(())
 }

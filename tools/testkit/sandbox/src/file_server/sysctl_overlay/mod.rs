@@ -63,8 +63,7 @@ pub(crate) struct SysctlOverlay {
     pub is_unlisted: Option<fn(&Path) -> bool>,
 }
 
-/// The directory next to [`SysctlOverlay::kept`] that has the former values of the settings that were written
-/// through to the kernel.
+/// The directory next to [`SysctlOverlay::kept`] that has the former value of each setting that was written.
 pub(crate) fn originals_dir(kept: &Path) -> PathBuf {
     kept.with_extension("original")
 }
@@ -320,7 +319,10 @@ impl OverlayFilesystem {
 
     fn write_file(&self, ino: INodeNo, open: &OpenFile, offset: u64, data: &[u8]) -> Result<usize, Errno> {
         if let OpenFile::Passthrough(file) = open {
-            self.record_original(&self.path(ino)?)?;
+            let path = self.path(ino)?;
+            if let Some(before) = self.read_kernel_file(&path) {
+                self.record_original(&path, &before)?;
+            }
             return file.write_at(data, offset).map_err(Errno::from);
         }
         if data.len() > MAX_VALUE_LEN {
@@ -332,6 +334,7 @@ impl OverlayFilesystem {
         // but is discarded.
         let Some(before) = before else { return Ok(data.len()) };
         if let Some(text) = value_after_write(&before, data)? {
+            self.record_original(&path, &before)?;
             self.store_value(path, text)?;
         }
         Ok(data.len())
@@ -354,14 +357,11 @@ impl OverlayFilesystem {
         write_with_parents(&kept.join(path), &text)
     }
 
-    /// Saves the kernel's value in the [`originals_dir`] before the first write changes it.
-    fn record_original(&self, path: &Path) -> Result<(), Errno> {
+    /// Saves a setting's value in the [`originals_dir`] before the first write changes it.
+    fn record_original(&self, path: &Path, text: &[u8]) -> Result<(), Errno> {
         let Some(kept) = &self.overlay.kept else { return Ok(()) };
         let file = originals_dir(kept).join(path);
-        match self.read_kernel_file(path) {
-            Some(text) if !file.exists() => write_with_parents(&file, &text),
-            _ => Ok(()),
-        }
+        if file.exists() { Ok(()) } else { write_with_parents(&file, text) }
     }
 
     /// Returns `None` if the file has no readable value.
