@@ -7,6 +7,7 @@ mod dlm;
 mod exit_messages;
 mod exit_status;
 mod fixture;
+mod groups;
 mod heartbeat_task;
 mod isolation;
 mod kernel_modules;

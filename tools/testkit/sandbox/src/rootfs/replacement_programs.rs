@@ -25,6 +25,7 @@ use crate::services;
 use crate::support::errors::with_path;
 use crate::support::host_programs::{HOST_PROGRAMS, exec, host_program};
 use crate::support::mount_helpers::{bind, bind_entries, make_copy_on_write, mount_tmpfs};
+use crate::support::unshare::is_setgroups_denied;
 
 /// This executable, at a path that every user of the sandbox can reach.
 const EXECUTABLE: &str = "/run/world/uo2cb";
@@ -94,11 +95,6 @@ exit 0
 "#,
         source = backup_mount(DLM).display(),
     )
-}
-
-/// Whether setgroups(2) is denied, as in an ordinary user's sandbox. The host's sudo and su cannot work there.
-fn is_setgroups_denied() -> bool {
-    fs::read_to_string("/proc/self/setgroups").is_ok_and(|text| text.trim() == "deny")
 }
 
 /// Installs the replacements in /sbin. They also cover any programs of the same names in /bin, /usr/bin and
@@ -175,6 +171,7 @@ fn standalone_scripts() -> Vec<(&'static str, String)> {
         ("umount.fuse.dlmfs", umount_dlmfs_script()),
     ];
 
+    // The host's sudo and su rely on files that an ordinary user cannot read, such as /etc/sudoers and /etc/shadow.
     let is_unprivileged = is_setgroups_denied();
     if is_unprivileged {
         scripts.push(("su", include_str!("su.sh").into()));

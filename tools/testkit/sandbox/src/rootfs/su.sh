@@ -1,5 +1,5 @@
 #!/bin/sh
-# Replaces su in an ordinary user's uo2cb sandbox, where the real one cannot call setgroups(2). The caller is
+# Replaces su in an ordinary user's uo2cb sandbox, where the real one cannot read /etc/shadow. The caller is
 # already root, so this script only runs root's shell.
 
 fail() {

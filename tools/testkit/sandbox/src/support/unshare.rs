@@ -21,6 +21,11 @@ pub(crate) fn started_by_root() -> bool {
     *ROOT.get_or_init(|| geteuid().is_root())
 }
 
+/// Whether the user namespace denies setgroups(2), as in an ordinary user's sandbox.
+pub(crate) fn is_setgroups_denied() -> bool {
+    std::fs::read_to_string("/proc/self/setgroups").is_ok_and(|text| text.trim() == "deny")
+}
+
 /// The contents of uid_map and gid_map that make this process root in a new user namespace.
 pub(crate) struct IdMaps {
     user: String,

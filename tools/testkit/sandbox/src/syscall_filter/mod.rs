@@ -37,6 +37,7 @@ use self::statfs::TypedTree;
 use crate::disks::loop_devices::{self, LoopDevices};
 use crate::disks::partitions::{IoctlHandler, PARTITION_REQUESTS};
 use crate::support::seccomp_notify::{Call, Outcome};
+use crate::support::unshare::is_setgroups_denied;
 
 /// These calls affect global state: swap, kexec, process accounting, quotas, the kernel log, keyrings and BPF
 /// objects.
@@ -72,6 +73,12 @@ pub(crate) fn rules() -> Vec<Rule> {
     // tolerate that error.
     let no_audit = Rule::new(libc::SYS_socket, Action::Fail(Errno::PROTONOSUPPORT));
     rules.push(no_audit.when(0, libc::AF_NETLINK as u32).when(2, libc::NETLINK_AUDIT as u32));
+
+    // Programs expect that root can set its groups, and some give up silently otherwise. The user namespace has only
+    // one group, so there is none to add.
+    if is_setgroups_denied() {
+        rules.push(Rule::new(libc::SYS_setgroups, Action::Skip));
+    }
     rules
 }
 
