@@ -94,7 +94,8 @@ fn project_dir(cwd: PathBuf) -> PathBuf {
 }
 
 fn is_private(path: &Path) -> bool {
-    is_system(path) || path.starts_with("/run") || path.starts_with("/dev")
+    let is_top_level_file = path.parent() == Some(Path::new("/")) && !path.is_dir();
+    is_system(path) || path.starts_with("/run") || path.starts_with("/dev") || is_top_level_file
 }
 
 /// Warns if files that could be written to the working directory would not reach the host. `shared` is the result
