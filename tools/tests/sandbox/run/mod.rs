@@ -25,3 +25,4 @@ mod sudo;
 mod system_config;
 mod terminal;
 mod unusual_hosts;
+mod working_directory;

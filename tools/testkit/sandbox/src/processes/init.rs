@@ -25,6 +25,7 @@ use crate::kernel_modules::{self, module_files};
 use crate::namespaces::{self, capabilities};
 use crate::paths;
 use crate::reset::InitialState;
+use crate::rootfs::new_files::WorkingDir;
 use crate::rootfs::{self, host_identity};
 use crate::support::errors::sandbox_error;
 
@@ -40,6 +41,7 @@ pub(crate) fn supervise(
     if !joined {
         parent.die_with_parent()?;
     }
+    let working_dir = WorkingDir::open(&sandbox);
 
     // The loop devices stay attached as long as `disks` is alive.
     let Resources { mut disks, images: _images, file_server, daemon, syslog, proxies: _proxies } =
@@ -51,6 +53,7 @@ pub(crate) fn supervise(
     let protect_network = sandbox.net == Net::Host && !matches!(sandbox.trees, TreeSource::Start { .. });
 
     synchronize()?;
+    let new_files = working_dir.and_then(WorkingDir::watch);
 
     let environment = std::mem::take(&mut sandbox.environment);
     // If the command cannot be started, shut the daemon down cleanly, so that other nodes see this node
@@ -78,8 +81,11 @@ pub(crate) fn supervise(
     }
     parent.forward_signals(child)?;
 
-    let status = wait_for_command(Some(child), daemon, file_server)?;
-    let mut reason = match synchronize().map_err(CommandError::for_wrapper) {
+    let status = wait_for_command(Some(child), daemon, file_server);
+    let has_succeeded = status.as_ref().is_ok_and(|status| status.exit_status() == Some(0));
+    let copied = new_files.map_or(Ok(()), |files| files.copy_to_host(has_succeeded));
+    let status = status?;
+    let mut reason = match copied.and(synchronize()).map_err(CommandError::for_wrapper) {
         Ok(()) => ExitReason::of(status),
         Err(fail) => ExitReason::Failed(fail.code, fail.message),
     };
@@ -107,7 +113,6 @@ pub(crate) fn supervise(
     if let Some(daemon) = daemon {
         daemon::explain_failure(daemon, status, Path::new(paths::RUNTIME_DIR));
         if let Some(stopped) = stop(daemon) {
-            let has_succeeded = status.exit_status() == Some(0);
             daemon::check_stop(daemon, stopped, has_succeeded, Path::new(paths::RUNTIME_DIR))?;
         }
     }

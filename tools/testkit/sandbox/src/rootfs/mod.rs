@@ -7,6 +7,7 @@
 mod dev;
 pub(crate) mod etc_overlay;
 pub(crate) mod host_identity;
+pub(crate) mod new_files;
 mod proc_and_sys;
 mod proc_files;
 pub(crate) mod replacement_programs;
@@ -171,7 +172,7 @@ pub(crate) fn build(sandbox: &Sandbox, disks: &[Disk], program: &Path) -> io::Re
 /// The host paths that stay visible in the sandbox, given those that the user has `named`.
 fn paths_to_share(sandbox: &Sandbox, named: &[PathBuf], disks: &[Disk]) -> Vec<PathBuf> {
     let mut shared = shared_paths::paths(named, !sandbox.is_trial);
-    shared_paths::warn_if_cwd_is_private(&shared);
+    shared_paths::warn_if_cwd_is_private(&shared, !sandbox.is_trial);
 
     // Do not share a host disk if the sandbox needs its path for a `--device` disk or partition. The host
     // disk would hide the sandbox's device.

@@ -100,13 +100,30 @@ fn is_private(path: &Path) -> bool {
 
 /// Warns if files that could be written to the working directory would not reach the host. `shared` is the result
 /// of [`paths`].
-pub(crate) fn warn_if_cwd_is_private(shared: &[PathBuf]) {
+pub(crate) fn warn_if_cwd_is_private(shared: &[PathBuf], copies_new_files: bool) {
     let Ok(cwd) = env::current_dir() else { return };
     let is_shared = shared.iter().any(|path| cwd.starts_with(path));
     if is_private(&cwd) && !is_shared && access(&cwd, Access::WRITE_OK).is_ok() {
+        let exception = if copies_new_files && can_hold_results(&cwd) {
+            ", except for new files directly in it"
+        } else {
+            ""
+        };
         let cwd = escape_path(&cwd);
-        warn(&format!("changes to the system directory {cwd} are discarded; to keep them, use --share"));
+        warn(&format!(
+            "changes to the system directory {cwd} are discarded{exception}; to keep them, use --share"
+        ));
     }
+}
+
+/// Whether `cwd` is a private working directory whose new files are meant for the host. Files that configure the host,
+/// or that belong to the sandbox's processes in /run and /dev, are not.
+pub(super) fn can_hold_results(cwd: &Path) -> bool {
+    cwd == Path::new("/") || is_system(cwd) && !can_be_data(cwd) && !is_reserved(cwd)
+}
+
+fn is_reserved(path: &Path) -> bool {
+    ["/boot", "/efi", INTERNAL_DIR].iter().chain(&PRIVATE_DIRS).any(|dir| path.starts_with(dir))
 }
 
 /// Whether the canonical `path` can hold the user's data, as opposed to the system's programs and settings.
@@ -114,15 +131,13 @@ fn can_be_data(path: &Path) -> bool {
     let rest = path.strip_prefix("/var").unwrap_or(path);
     let is_standard =
         rest.iter().all(|name| name == "/" || STANDARD_NAMES.iter().any(|known| name == *known));
-    let is_reserved =
-        ["/boot", "/efi", INTERNAL_DIR].iter().chain(&PRIVATE_DIRS).any(|dir| path.starts_with(dir));
     let is_device = path.starts_with("/dev") && !path.starts_with("/dev/shm");
     // Exclude /run/user/UID, because its sockets must stay hidden. `share_run_user` shares its regular files.
     let is_session = path.ancestors().take(2).any(|dir| dir == Path::new("/run/user"));
     !(is_standard
         || path.iter().count() <= 2
         || is_session
-        || is_reserved
+        || is_reserved(path)
         || is_device
         || path == Path::new(RUNTIME_DIR))
 }
@@ -142,7 +157,7 @@ impl HostMounts {
     /// Copies the mounts for a command that joins a running sandbox. Must be called on the host.
     pub fn open_for_join(named: &[PathBuf]) -> io::Result<Self> {
         let mut paths = paths(named, true);
-        warn_if_cwd_is_private(&paths);
+        warn_if_cwd_is_private(&paths, false);
         // Every sandbox already shares /var/tmp.
         paths.retain(|path| path != Path::new(VAR_TMP));
 

@@ -1,17 +1,36 @@
 //! Makes the operating system's directories copy-on-write, or read-only where that is impossible.
 
+use std::ffi::OsString;
+use std::os::unix::ffi::{OsStrExt, OsStringExt};
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use rustix::fs::{Access, access};
 use uo2cb_sys::mountinfo::{Mount, Mounts};
 
-use crate::paths::{INTERNAL_DIR, in_root, is_system};
+use crate::paths::{INTERNAL_DIR, dir_entries, in_root, is_system};
 use crate::support::errors::{ignore_missing, with_path};
 use crate::support::{copy, mount_helpers};
 
 /// The size limit for copying a file that is a mount point. A larger file is bind-mounted read-only.
 const MAX_COPY_BYTES: u64 = 4 << 20;
+
+/// The directory in [`INTERNAL_DIR`] that has a subdirectory for each overlay.
+const LAYERS: &str = "layers";
+/// The file in such a subdirectory that names the overlay's mount point.
+const POINT_FILE: &str = "point";
+
+/// If the sandbox's directory `dir` is in one of the overlays, returns its upper layer, and the path of `dir` in it.
+/// That path exists only after a change in `dir`.
+pub(super) fn upper_layer_of(dir: &Path) -> Option<(PathBuf, PathBuf)> {
+    let device = |path: &Path| fs::metadata(path).ok().map(|found| found.dev());
+    dir_entries(&Path::new(INTERNAL_DIR).join(LAYERS)).find_map(|layer| {
+        let point = PathBuf::from(OsString::from_vec(fs::read(layer.path().join(POINT_FILE)).ok()?));
+        let relative = dir.strip_prefix(&point).ok()?;
+        (device(&point)? == device(dir)?).then(|| (layer.path().join("upper"), relative.to_owned()))
+    })
+}
 
 /// Fills the new root directory with the host's top-level entries, except for those in `omitted`. Mounts at
 /// or below a `shared` path are left to [`super::shared_paths`].
@@ -57,7 +76,7 @@ impl Builder<'_> {
     fn directory(&mut self, path: &Path, try_overlay: bool) -> io::Result<()> {
         let target = in_root(self.root, path);
         self.overlays += 1;
-        let scratch = in_root(self.root, INTERNAL_DIR).join("layers").join(self.overlays.to_string());
+        let scratch = in_root(self.root, INTERNAL_DIR).join(LAYERS).join(self.overlays.to_string());
 
         // Bind the directory read-only if an overlay is useless or cannot be mounted. An overlay keeps the
         // permissions, so it is useless if this user may not write to the directory. Mounting fails if
@@ -66,6 +85,7 @@ impl Builder<'_> {
         if !writable || mount_helpers::mount_overlay(path, &target, &scratch).is_err() {
             return mount_helpers::bind_read_only(path, &target, true);
         }
+        fs::write(scratch.join(POINT_FILE), path.as_os_str().as_bytes())?;
 
         // Add the mounts below `path` one by one, because an overlay does not show them.
         for mount in outermost_below(self.mounts, path) {
