@@ -14,6 +14,7 @@
 //!   [`conditions`].
 #![cfg_attr(test, allow(clippy::disallowed_methods))]
 
+pub mod actions;
 mod boot_config;
 pub mod checker;
 pub mod client;
@@ -32,6 +33,8 @@ pub mod parallel_commands;
 mod prefixed_output;
 pub mod rpc;
 mod shared_input;
+pub mod stack_output;
+pub mod stack_process;
 pub mod stack_reporter;
 mod state_dir;
 mod supervisor;

@@ -5,6 +5,7 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 
 use uo2cb_lab::merged_log;
+pub(crate) use uo2cb_lab::stack_process::{failure_path, output_path};
 use uo2cb_sys::error::CommandError;
 
 pub(crate) const TIMELINE_FILE: &str = "timeline.html";
@@ -28,16 +29,6 @@ pub(crate) const SCHEDULE_FILE: &str = "schedule.txt";
 pub(crate) const SCHEDULE_MAGIC: &str = "uo2cb-schedule";
 
 pub(crate) const VIOLATION_FILE: &str = "broken.json";
-
-/// The file that receives the stdout and stderr of the stack on a node.
-pub(crate) fn output_path(dir: &Path, node: u8) -> PathBuf {
-    dir.join(format!("n{node}.out"))
-}
-
-/// The file to which `lab run` writes the error if it cannot start the stack on a node.
-pub(crate) fn failure_path(dir: &Path, node: u8) -> PathBuf {
-    dir.join(format!("n{node}.failure"))
-}
 
 pub(crate) fn volume_path(dir: &Path) -> PathBuf {
     dir.join("volume")

@@ -4,5 +4,3 @@ pub(crate) mod artifact_paths;
 pub(crate) mod error_extraction;
 pub(crate) mod journal_writer;
 pub(crate) mod lab_command;
-pub(crate) mod stack_output;
-pub(crate) mod stack_process;

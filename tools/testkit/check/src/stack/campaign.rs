@@ -14,6 +14,7 @@ use std::time::Duration;
 use crossbeam_channel::{Receiver, Sender};
 use parking_lot::{Mutex, RwLock};
 use uo2cb_lab::rpc::ScheduledFault;
+use uo2cb_lab::stack_process;
 use uo2cb_process::json_line;
 use uo2cb_protocol::{CheckViolation, StackRule, Violation};
 use uo2cb_sys::error::CommandError;
@@ -42,7 +43,6 @@ use crate::lab::artifact_paths::{
     clear_minimal,
 };
 use crate::lab::lab_command::probe_lab;
-use crate::lab::stack_process;
 use crate::output_dir::owned_files;
 use crate::results::summary::{Reporter, Summary};
 use crate::workers::admission::AdmissionControl;

@@ -4,7 +4,10 @@ use std::time::Duration;
 
 use uo2cb_protocol::{Fault, FaultKind, FaultTarget, Word, make};
 
-use super::actions::EFFECTS;
+/// The effects of a fault at an action, from the one that leaves the least state behind to the one that leaves the
+/// most. A run tries them in this order, so that a reboot does not erase what a killed stack has left.
+pub(super) const EFFECTS: [FaultType; 4] =
+    [FaultType::SlowCall, FaultType::StallAtCall, FaultType::CrashAtCall, FaultType::KillStackAtCall];
 
 /// The fault types that a user can select.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]

@@ -4,12 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::time::Duration;
 
+use uo2cb_lab::actions::is_repeated_delay;
 use uo2cb_lab::rpc::{Fence, ScheduledFault, affected_links};
 use uo2cb_protocol::{Fault, FaultKind, Time, Violation};
 use uo2cb_sys::error::CommandError;
 use uo2cb_timeline::RecordedFault;
 
-use super::actions::is_repeated_delay;
 use super::schedule::is_fault;
 use crate::stack::generating::trial_timing::Timings;
 use crate::stack::running::crash_loop_detector::Exits;

@@ -2,10 +2,9 @@
 
 use std::time::Duration;
 
+use uo2cb_lab::actions::{is_interruption, is_repeated_delay};
 use uo2cb_lab::rpc::ScheduledFault;
 use uo2cb_protocol::{Fault, FaultKind, StackRule};
-
-use super::actions::{is_interruption, is_repeated_delay};
 
 /// The duration of a fault or mount that does not end.
 pub(super) const PERMANENT: Duration = Duration::from_secs(u32::MAX as u64);

@@ -9,6 +9,7 @@ use std::str::{FromStr, SplitWhitespace};
 use std::time::Duration;
 
 use uo2cb_core::escape_control_chars;
+use uo2cb_lab::actions::Action;
 use uo2cb_lab::rpc::ScheduledFault;
 use uo2cb_protocol::violation_names::STACK;
 use uo2cb_protocol::{
@@ -17,8 +18,8 @@ use uo2cb_protocol::{
 use uo2cb_sys::error::CommandError;
 use uo2cb_sys::escape::{escape_path, strip_errno};
 
-use super::actions::{Action, EFFECTS};
 use super::config::{DEFAULT_SEED, MAX_NODES, MAX_REGIONS};
+use super::fault_type::EFFECTS;
 use super::fault_type::FaultType;
 use super::generating::generator;
 use super::generating::mount_generator::region_name;
@@ -427,10 +428,10 @@ impl Schedule {
 
 #[cfg(test)]
 mod tests {
-    use super::super::actions::is_repeated_delay;
     use super::super::config::StackConfig;
     use super::*;
     use crate::stack::generating::variants;
+    use uo2cb_lab::actions::is_repeated_delay;
 
     const HEADER: &str = "uo2cb-schedule 1\nnodes 3\nregions 1\nseed 7\ndetection-time 2s\nfinal-kill n2\n";
 

@@ -18,6 +18,8 @@ use uo2cb_fast_clock::unix_now;
 use uo2cb_lab::LabDir;
 use uo2cb_lab::client::{Subscription, send_request, send_without_reply};
 use uo2cb_lab::rpc::{LabRequest, LabSnapshot, NodeAction};
+use uo2cb_lab::stack_output::OutputPipes;
+use uo2cb_lab::stack_process::{StackLauncher, StackProcess};
 use uo2cb_pacemaker::{Replay, Rule, Scenario, Violation};
 use uo2cb_protocol::make;
 use uo2cb_sys::error::CommandError;
@@ -27,8 +29,6 @@ use super::outcome::{ScenarioOutcome, ScenarioRun};
 use crate::lab::artifact_paths::output_path;
 use crate::lab::journal_writer::record_scenario;
 use crate::lab::lab_command::check_logs;
-use crate::lab::stack_output::OutputPipes;
-use crate::lab::stack_process::{StackLauncher, StackProcess};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(60);

@@ -4,6 +4,7 @@ use std::fs;
 use std::process::Stdio;
 use std::time::Duration;
 
+use uo2cb_lab::stack_process::StackProcess;
 use uo2cb_pacemaker::status_parser::{self, StableState};
 use uo2cb_pacemaker::{Entry, Event, Scenario, Violation, clear_cib_env};
 use uo2cb_sys::error::CommandError;
@@ -12,7 +13,6 @@ use uo2cb_sys::escape::escape_path;
 use super::{Driver, Group, lab_number};
 use crate::lab::artifact_paths::output_path;
 use crate::lab::error_extraction::last_error_in;
-use crate::lab::stack_process::StackProcess;
 
 impl Driver<'_> {
     /// Runs a command in Pacemaker's namespaces on a node. Returns its stdout, or `None` if it fails.

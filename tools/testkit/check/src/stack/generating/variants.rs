@@ -48,7 +48,6 @@ mod tests {
 
     use super::super::{call_faults, mount_generator};
     use super::*;
-    use crate::stack::actions;
 
     const DETECTION_TIME: Duration = Duration::from_secs(2);
 
@@ -65,7 +64,7 @@ mod tests {
     #[test]
     fn a_delay_on_one_node_has_no_rules_for_the_others() {
         let delay = on_one_node(&call_faults::all_delays(DETECTION_TIME)[1], 2);
-        let armed = [1, 2, 3].map(|node| actions::rule(&delay.fault, node).is_some());
+        let armed = [1, 2, 3].map(|node| uo2cb_lab::actions::rule(&delay.fault, node).is_some());
         assert_eq!(armed, [false, true, false]);
     }
 

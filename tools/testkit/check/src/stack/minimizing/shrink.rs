@@ -16,6 +16,7 @@ use std::iter::repeat_n;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
+use uo2cb_lab::actions::{is_interruption, is_repeated_delay};
 use uo2cb_lab::rpc::{Goal, ScheduledFault};
 use uo2cb_protocol::{Reproducer, StackRule, Violation, make};
 use uo2cb_sys::error::CommandError;
@@ -26,7 +27,6 @@ use super::shrink_candidates::{
 };
 use super::shrink_report::{MinimizedRun, save_sample};
 use crate::output_dir::owned_files::clear;
-use crate::stack::actions::{is_interruption, is_repeated_delay};
 use crate::stack::context::StackContext;
 use crate::stack::fault_type::FaultType;
 use crate::stack::generating::trial_timing::Timings;

@@ -18,10 +18,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use uo2cb_lab::actions::is_repeated_delay;
 use uo2cb_lab::rpc::ScheduledFault;
 use uo2cb_protocol::FaultKind;
 
-use crate::stack::actions::is_repeated_delay;
 use crate::stack::generating::call_faults::{RACY_POINTS, all_delays};
 use crate::stack::generating::variants::{on_one_node, staggered};
 use crate::stack::schedule::{PERMANENT, shift_to_start};

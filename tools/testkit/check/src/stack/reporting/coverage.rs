@@ -4,11 +4,12 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use uo2cb_lab::actions::Action;
 use uo2cb_lab::rpc::ScheduledFault;
 use uo2cb_protocol::verdict::Evidence;
 use uo2cb_protocol::{ActionCoverage, FaultKind, Latency, MountProbe, make};
 
-use crate::stack::actions::{Action, Combination};
+use crate::stack::actions::Combination;
 use crate::stack::fault_type::FaultType;
 use crate::stack::generating::action_trials::SEEDS_PER_TABLE;
 use crate::stack::outcome::{RequestKind, RunOutcome};

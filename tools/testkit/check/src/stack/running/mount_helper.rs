@@ -8,7 +8,7 @@ use std::io::{self, ErrorKind, Read, Write};
 use std::os::fd::{AsFd, BorrowedFd};
 use std::process::{ChildStdin, ChildStdout};
 
-use crate::lab::stack_process::{StackLauncher, StackProcess};
+use uo2cb_lab::stack_process::{StackLauncher, StackProcess};
 
 /// Reads requests such as `join V1`, and answers each twice: with the region when the helper starts, and with the
 /// region and the exit status when it exits.

@@ -7,12 +7,12 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::process::Child;
 
+use uo2cb_lab::stack_process::StackLauncher;
 use uo2cb_lab::volume::{self, MOUNT_POINT};
 use uo2cb_sys::dir_tree::TempDir;
 use uo2cb_sys::error::CommandError;
 
 use crate::lab::artifact_paths::{output_path, volume_path, write_log_path};
-use crate::lab::stack_process::StackLauncher;
 
 /// A shell script that writes numbered files, starting at `$1`, and prints each number once the file is
 /// synced. `$0` is the mount point.

@@ -11,6 +11,7 @@ use crossbeam_channel::{Receiver, Sender, unbounded};
 use uo2cb_control::CallFault;
 use uo2cb_control::{Client, Failure};
 use uo2cb_fast_clock::unix_now;
+use uo2cb_lab::actions::{is_interruption, rule};
 use uo2cb_lab::client::{send_request, send_without_reply};
 use uo2cb_lab::rpc::{LabRequest, NodeAction, ScheduledFault, hold_time};
 use uo2cb_process::spawn;
@@ -20,7 +21,6 @@ use uo2cb_sys::event_fd::EventFd;
 
 use super::Runner;
 use crate::lab::journal_writer::{record_fault, record_heal};
-use crate::stack::actions::{is_interruption, rule};
 
 /// The caller is held meanwhile, so this interval does not move an effect away from its call.
 const INTERRUPTION_POLL_INTERVAL: Duration = Duration::from_millis(25);

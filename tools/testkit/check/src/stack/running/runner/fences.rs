@@ -4,13 +4,13 @@ use std::time::{Duration, Instant};
 use std::{fs, thread};
 
 use uo2cb_fast_clock::unix_now;
+use uo2cb_lab::actions::is_interruption;
 use uo2cb_lab::rpc::{FENCE_ACTION, Fence, ScheduledFault};
 use uo2cb_protocol::{Fault, FaultKind, StackRule};
 use uo2cb_sys::error::CommandError;
 use uo2cb_sys::psi::cpu_stall_time;
 
 use super::Runner;
-use crate::stack::actions::is_interruption;
 use crate::stack::config::REGION;
 use crate::stack::outcome::RunOutcome;
 use crate::stack::running::isolation::Isolation;

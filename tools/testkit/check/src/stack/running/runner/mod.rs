@@ -45,8 +45,11 @@ use std::time::{Duration, Instant};
 
 use uo2cb_fast_clock::unix_now;
 use uo2cb_lab::LabDir;
+use uo2cb_lab::actions::is_interruption;
 use uo2cb_lab::client::{Subscription, query_status, send_request};
 use uo2cb_lab::rpc::{Goal, LabRequest, LabSnapshot, ScheduledFault};
+use uo2cb_lab::stack_output::OutputPipes;
+use uo2cb_lab::stack_process::StackLauncher;
 use uo2cb_lab::volume::{self, VolumeSpec};
 use uo2cb_protocol::{Fault, FaultKind, FaultTarget, StackRule, Time, make};
 use uo2cb_sys::error::CommandError;
@@ -71,10 +74,7 @@ use crate::lab::artifact_paths::{LAB_SUBDIR, check_writable, output_path, volume
 use crate::lab::error_extraction::{last_error_in, last_lines_in};
 use crate::lab::journal_writer::record_run_start;
 use crate::lab::lab_command::{check_logs, run_lab_command, stop_with_timeline};
-use crate::lab::stack_output::OutputPipes;
-use crate::lab::stack_process::StackLauncher;
 use crate::output_dir::owned_files::{claim, clear};
-use crate::stack::actions::is_interruption;
 use crate::stack::context::StackContext;
 use crate::stack::generating::freeze_trial::frozen_nodes;
 use crate::stack::generating::trial_timing::reaction_time;

@@ -5,13 +5,13 @@ use std::time::{Duration, Instant};
 
 use uo2cb_lab::client::{send_request, send_without_reply};
 use uo2cb_lab::rpc::{Goal, LabRequest, NodeAction};
+use uo2cb_lab::stack_process::{StackExit, StackProcess};
 use uo2cb_protocol::FaultKind;
 use uo2cb_sys::error::CommandError;
 use uo2cb_sys::process_handle::ProcessHandle;
 
 use super::{Node, Runner};
 use crate::lab::artifact_paths::output_path;
-use crate::lab::stack_process::{StackExit, StackProcess};
 use crate::stack::config::REGION;
 use crate::stack::running::simulated_mount::Consumer;
 

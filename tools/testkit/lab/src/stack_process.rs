@@ -11,47 +11,61 @@ use std::time::Duration;
 
 use rustix::fd::OwnedFd;
 use rustix::process::{Pid, Signal};
-use uo2cb_lab::client;
-use uo2cb_lab::env_vars::exe_dir;
 use uo2cb_sys::error::CommandError;
 use uo2cb_sys::process_handle::ProcessHandle;
 use uo2cb_sys::process_tree::{self, Stopped};
 use uo2cb_sys::{exec_error, which};
 
-use super::artifact_paths::{failure_path, output_path};
-use super::stack_output::OutputPipes;
+use crate::client;
+use crate::env_vars::exe_dir;
+use crate::stack_output::OutputPipes;
 
 /// The exit statuses of `lab run` for a command that is not executable or was not found.
 const EXEC_FAILURE_STATUSES: [i32; 2] = [126, 127];
 
+/// The file that receives the stdout and stderr of the stack on a node.
+pub fn output_path(dir: &Path, node: u8) -> PathBuf {
+    dir.join(format!("n{node}.out"))
+}
+
+/// The file to which `lab run` writes the error if it cannot start the stack on a node.
+pub fn failure_path(dir: &Path, node: u8) -> PathBuf {
+    dir.join(format!("n{node}.failure"))
+}
+
 /// Fails if the command's program cannot be found. Without this early check, `lab run` would fail on every
 /// node.
-pub(crate) fn check_executable(command: &[OsString]) -> Result<(), CommandError> {
+pub fn check_executable(command: &[OsString]) -> Result<(), CommandError> {
     let search_dirs = std::env::split_paths(&which::path()).chain(exe_dir().ok()).collect::<Vec<_>>();
     let path = std::env::join_paths(search_dirs).unwrap_or_else(|_| which::path());
     let program = command.first().map_or(OsStr::new(""), |program| program);
     exec_error::check(program, &path).map_err(|error| CommandError::new(format!("run: {}", error.why)))
 }
 
-pub(crate) struct StackLauncher {
-    pub(crate) lab: PathBuf,
-    pub(crate) command: Vec<OsString>,
+/// Starts the stacks of a lab, and other commands in their namespaces.
+pub struct StackLauncher {
+    /// The lab directory.
+    pub lab: PathBuf,
+    /// The stack's command line.
+    pub command: Vec<OsString>,
     /// The heartbeat region whose membership is checked.
-    pub(crate) region: String,
-    pub(crate) vm: bool,
+    pub region: String,
+    /// Whether the nodes are VMs.
+    pub vm: bool,
     /// Host directories that the command must be able to see. They stay visible even below a directory such
     /// as /var, which the sandbox replaces with a private one.
-    pub(crate) shared_dirs: Vec<PathBuf>,
+    pub shared_dirs: Vec<PathBuf>,
     /// The seed of a run of the stack check. If set, the output also goes to the nodes' logs.
-    pub(crate) seed: Option<u64>,
-    pub(crate) output: OutputPipes,
+    pub seed: Option<u64>,
+    /// The pipes of the commands that have been started.
+    pub output: OutputPipes,
 }
 
 impl StackLauncher {
     /// Creates the namespaces that the node's commands share. Call this before any other command, so that the
     /// namespaces outlive that command. Fails if this host cannot create namespaces, or if the node has just
     /// exited.
-    pub(crate) fn create_namespaces(&self, node: u8) -> io::Result<()> {
+    pub fn create_namespaces(&self, node: u8) -> io::Result<()> {
         if self.vm {
             return Ok(());
         }
@@ -64,7 +78,7 @@ impl StackLauncher {
     }
 
     /// Starts the stack on `node`. `dir` is the run's directory.
-    pub(crate) fn spawn(&self, node: u8, node_pid: u32, dir: &Path) -> io::Result<StackProcess> {
+    pub fn spawn(&self, node: u8, node_pid: u32, dir: &Path) -> io::Result<StackProcess> {
         let failure = failure_path(dir, node);
         let mut options = vec!["--failure".into(), failure.clone().into_os_string()];
         options.extend(self.shared_dirs.iter().flat_map(|dir| ["--share".into(), dir.into()]));
@@ -77,7 +91,7 @@ impl StackLauncher {
 
     /// Starts another command on `node`, with pipes for its standard input and output. Its standard error
     /// joins the stack's output.
-    pub(crate) fn spawn_piped(
+    pub fn spawn_piped(
         &self,
         node: u8,
         node_pid: u32,
@@ -107,7 +121,7 @@ impl StackLauncher {
 
     /// Builds a `lab run` command that runs `args` on a node. The processes that it starts and the contents
     /// of /run persist until the node exits.
-    pub(crate) fn command(&self, node: u8, options: &[OsString], args: &[OsString]) -> io::Result<Command> {
+    pub fn command(&self, node: u8, options: &[OsString], args: &[OsString]) -> io::Result<Command> {
         let mut command = client::command(&self.lab)?;
         command.args(["run", &format!("n{node}"), "--shared-namespaces"]).args(options).arg("--").args(args);
         command.env("UO2CB_REGION", &self.region);
@@ -118,7 +132,8 @@ impl StackLauncher {
     }
 }
 
-pub(crate) enum StackExit {
+/// Why a stack has exited.
+pub enum StackExit {
     /// A fault terminated the stack. Or `lab run` could not start the stack, because the node was no longer
     /// up.
     Expected,
@@ -129,7 +144,7 @@ pub(crate) enum StackExit {
 }
 
 /// A handle to the `lab run` process that runs the stack on a node.
-pub(crate) struct StackProcess {
+pub struct StackProcess {
     child: Child,
     process: ProcessHandle,
     /// Set once the check has signaled the stack to exit. Contains the killed processes. They
@@ -140,20 +155,20 @@ pub(crate) struct StackProcess {
     /// The file in which `lab run` reports that it cannot start the command.
     failure: Option<PathBuf>,
     /// The PID of the node's process, which identifies the node's incarnation.
-    pub(crate) node_pid: u32,
+    pub node_pid: u32,
     vm: bool,
 }
 
 impl StackProcess {
     /// Returns a process that has yet to exit, or `None` if all have exited. The candidates are
     /// `lab run` and the processes in `killed`.
-    pub(crate) fn pending_process(&self) -> Option<&ProcessHandle> {
+    pub fn pending_process(&self) -> Option<&ProcessHandle> {
         let mut all = [&self.process].into_iter().chain(self.killed.iter().flatten());
         all.find(|process| !process.has_exited(Duration::ZERO))
     }
 
     /// Returns why the stack exited, or `None` if it is still running.
-    pub(crate) fn poll_exit(&mut self) -> Option<StackExit> {
+    pub fn poll_exit(&mut self) -> Option<StackExit> {
         if self.pending_process().is_some() {
             return None;
         }
@@ -183,18 +198,19 @@ impl StackProcess {
     }
 
     /// Whether the stack is running, and has not been told to exit.
-    pub(crate) fn is_running(&self) -> bool {
+    pub fn is_running(&self) -> bool {
         self.killed.is_none() && !self.process.has_exited(Duration::ZERO)
     }
 
     /// The exit status of a stack that exited by itself. `None` if the stack is still running or the check
     /// has signaled it to exit.
-    pub(crate) fn own_exit_status(&mut self) -> Option<ExitStatus> {
+    pub fn own_exit_status(&mut self) -> Option<ExitStatus> {
         let status = self.child.try_wait().ok()?;
         if self.killed.is_some() { None } else { status }
     }
 
-    pub(crate) fn terminate(&mut self) {
+    /// Sends SIGTERM to the stack.
+    pub fn terminate(&mut self) {
         self.killed.get_or_insert_default();
         let run = self.descendants();
         // `lab run` starts a helper process that only supervises the stack. Send the signal to the helper's
@@ -202,7 +218,8 @@ impl StackProcess {
         process_tree::signal(process_tree::descendants(run.into_iter().collect()), Signal::TERM);
     }
 
-    pub(crate) fn kill(&mut self) {
+    /// Kills the stack.
+    pub fn kill(&mut self) {
         if self.vm {
             self.killed.get_or_insert_default();
             return process_tree::signal(self.descendants(), Signal::KILL);
@@ -218,7 +235,8 @@ impl StackProcess {
         self.stopped.clear();
     }
 
-    pub(crate) fn set_paused(&mut self, paused: bool) {
+    /// Pauses or resumes the stack.
+    pub fn set_paused(&mut self, paused: bool) {
         match (paused, self.vm) {
             (true, false) => self.stopped.push(process_tree::stop(|| self.descendants())),
             (false, false) => self.stopped.clear(),

@@ -10,15 +10,16 @@ use parking_lot::Mutex;
 use rustix::event::{PollFd, PollFlags, poll};
 use rustix::io::{ioctl_fionbio, ioctl_fionread};
 use rustix::pipe::{PipeFlags, pipe_with};
-use uo2cb_lab::LabDir;
-use uo2cb_lab::output_log::LoggedOutput;
-use uo2cb_lab::tail_file::TailFile;
 use uo2cb_process::spawn;
 use uo2cb_sys::error::CommandError;
 
+use crate::LabDir;
+use crate::output_log::LoggedOutput;
+use crate::tail_file::TailFile;
+
 /// The open output pipes of one run. Each belongs to a thread that copies from it.
 #[derive(Default)]
-pub(crate) struct OutputPipes(Mutex<Vec<Weak<Mutex<Copier>>>>);
+pub struct OutputPipes(Mutex<Vec<Weak<Mutex<Copier>>>>);
 
 struct Copier {
     pipe: Arc<File>,
@@ -29,7 +30,7 @@ struct Copier {
 
 impl OutputPipes {
     /// Returns the write end of a new pipe, whose data goes to `path` and to the log of `node`.
-    pub(crate) fn open(&self, lab: &Path, node: u8, path: &Path) -> io::Result<OwnedFd> {
+    pub fn open(&self, lab: &Path, node: u8, path: &Path) -> io::Result<OwnedFd> {
         let (reader, writer) = pipe_with(PipeFlags::CLOEXEC)?;
         ioctl_fionbio(&reader, true)?;
         let pipe = Arc::new(File::from(reader));
@@ -55,7 +56,7 @@ impl OutputPipes {
 
     /// Returns once all that the stacks have printed so far is in the files. Joining the threads would not do, because
     /// a stack may still be running.
-    pub(crate) fn flush(&self) {
+    pub fn flush(&self) {
         for copier in self.0.lock().iter().filter_map(Weak::upgrade) {
             let mut copier = copier.lock();
             copier.copy_available();
