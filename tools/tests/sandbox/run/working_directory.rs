@@ -57,16 +57,49 @@ uo run --log own.log -- true => 0
 uo fail-each -- sh -c 'cat /sys/fs/o2cb/interface_revision >trial' >/dev/null; test -e trial || echo private => private
 "#;
 
+const REPEATED_JOB: &str = r#"
+run 'echo 1 >out'; run 'echo 2 >out; cat out'; cat out => 0 2 0 2
+run 'echo 3 >>out'; cat out => 0 2 3
+run 'rm out && echo 4 >out'; cat out => 0 4
+run 'echo 5 >part && mv part out'; cat out => 0 5
+run 'mv out out.1 && echo 6 >out'; cat out.1 out => 0 5 6
+run 'rm out.1'; test -e out.1 || echo gone; errors 'does not' => 0 gone
+run 'chmod 400 out; touch -d @7 out'; run 'stat -c "%a %Y" out'; stat -c '%a %Y' out => 0 400 7 0 400 7
+before=$(stat -c '%i %z' out); run 'cat out'; test "$before" = "$(stat -c '%i %z' out)" && echo same => 6 0 same
+run 'mount --bind /dev/null out'; cat out => 0 6
+(dir=$PWD; cd /tmp; run "echo 7 >$dir/out && rm $dir/out"); cat out => 0 6
+uo fail-each -- sh -c 'echo 8 >out && cat /sys/fs/o2cb/interface_revision' >/dev/null; cat out => 6
+uo run --share out -- true; cat out => 0 6
+run 'rm out && mkdir out'; test -e out || echo gone => 0 gone
+run 'truncate -s 1T sparse'; run 'echo text >>sparse'; tail -c 5 sparse => 0 0 text
+find . -maxdepth 1 -type f => ./sparse
+"#;
+
+/// In /, these files are read-only, so the command's status is ignored.
+const OTHER_HOST_FILES: &str = r#"
+attempt() { run "echo new >$1" >/dev/null; run "rm $1" >/dev/null; cat $1; }; echo ready => ready
+echo host >foreign; attempt foreign => host
+run 'echo text >edited'; echo host >edited; attempt edited => 0 host
+run 'echo text >out'; cp -a out saved; attempt saved => 0 text
+mv out renamed; attempt renamed => text
+cp -a renamed out; attempt out => text
+"#;
+
 /// `$HOST` is the working directory on the host.
 const NAME_CONFLICTS: &str = r#"
 export HOST=$ERRORS.host; mkdir $HOST; mount --bind . $HOST; echo ready => ready
-run 'echo host >$HOST/taken; echo text >>taken; echo text >free'; cat taken free => 125 host text
-errors 'cannot copy [^ ]*taken' | wc -l => 1
-run 'echo text >again; echo host >$HOST/again; exit 3'; errors 'again.*--share' | wc -l => 3 1
-run 'echo text >same; echo text >$HOST/same' => 0
-run 'echo text >trap; ln -s target $HOST/trap'; test -e target || echo untouched => 125 untouched
-run 'echo host >$HOST/foreign' => 0
+run 'echo host >$HOST/taken; echo text >>taken; echo text >free'; cat taken free => 0 host text
+errors 'warning: the host keeps its own [^ ]*taken' | wc -l => 1
+run 'echo text >trap; ln -s target $HOST/trap'; test -e target || echo untouched => 0 untouched
+run 'echo host >$HOST/foreign'; errors foreign => 0
+run 'echo 1 >a; echo 1 >b'; run 'echo 2 >a; rm b; echo 3 | tee $HOST/a >$HOST/b'; cat a b => 0 0 3 3
+"#;
+
+const FULL_DISK: &str = r#"
 mount -o remount,size=1M .; run 'head -c 2M /dev/urandom >big'; test -e big || echo removed => 125 removed
+run 'head -c 2M /dev/urandom >big; exit 3'; errors 'cannot copy [^ ]*big.*--share' | wc -l => 3 1
+run 'echo text >out'; run 'head -c 2M /dev/urandom >out'; cat out => 0 125 text
+run 'head -c 2M /dev/urandom >>out; mv out big'; find . -maxdepth 1 -type f => 125 ./out
 "#;
 
 #[test]
@@ -81,20 +114,42 @@ fn new_files_reach_the_host() {
 #[ignore = "host tier: needs root"]
 fn a_file_that_cannot_be_copied_is_an_error() {
     for dir in ["/", "/opt"] {
+        check_on_host(dir, FULL_DISK);
+    }
+}
+
+#[test]
+#[ignore = "host tier: needs root"]
+fn a_repeated_job_can_change_its_earlier_files() {
+    for dir in ["/", "/opt"] {
+        check_on_host(dir, REPEATED_JOB);
+    }
+}
+
+#[test]
+#[ignore = "host tier: needs root"]
+fn other_host_files_are_never_replaced_or_removed() {
+    for dir in ["/", "/opt"] {
+        check_on_host(dir, OTHER_HOST_FILES);
+    }
+}
+
+#[test]
+#[ignore = "host tier: needs root"]
+fn the_host_keeps_a_file_that_it_writes_during_the_run() {
+    for dir in ["/", "/opt"] {
         check_on_host(dir, NAME_CONFLICTS);
     }
 }
 
 #[test]
 #[ignore = "host tier: needs root"]
-fn the_report_of_an_earlier_run_is_not_mistaken_for_the_new_one() {
+fn a_change_to_a_host_file_is_discarded_with_a_warning() {
     let rows = "
-        run 'echo first >report' => 0
-        test $(run 'echo second >report') != 0 && cat report => first
-        uo run --share report -- sh -c 'echo third >report'; cat report => 0 third";
-    for dir in ["/", "/opt"] {
-        check_on_host(dir, rows);
-    }
+        echo host >conf; run 'echo text >conf; cat conf'; cat conf => text 0 host
+        errors 'warning: the host keeps its own /opt/conf' | wc -l => 1
+        uo run --share conf -- sh -c 'echo text >conf'; cat conf => 0 text";
+    check_on_host("/opt", rows);
 }
 
 #[test]
@@ -117,6 +172,8 @@ fn the_new_files_of_a_lab_node_reach_the_host_or_cause_a_warning() {
         uo lab run all -- sh -c 'echo $UO2CB_NODE >$UO2CB_NODE.xml'; cat n1.xml n2.xml => 0 n1 n2
         uo lab run 1 --shared-namespaces -- touch kept; errors 'does not get /kept' => 0 does not get /kept
         uo lab run 1 --shared-namespaces -- ls kept; wc -l <$ERRORS => kept 0 0
+        uo lab run all -- sh -c 'echo $UO2CB_NODE >both'; grep -c '^n[12]$' both => 0 1
+        uo lab run all -- sh -c 'echo again >$UO2CB_NODE.xml'; cat n1.xml n2.xml => 0 again again
         uo lab down | tail -n 1 => 0";
     check_on_host("/", rows);
 }

@@ -1,19 +1,25 @@
 //! Copies the files that the command has created in a private working directory to the host.
 //!
 //! A container's job often starts in / or /opt, and writes its report there. Sharing such a directory would also share
-//! the system below it. No file of the host is ever overwritten.
+//! the system below it.
+//!
+//! Each copy is marked, so that a repeated job can replace or remove it. No other file of the host is ever changed.
 
 use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
 use std::fs::{File, Permissions};
 use std::io::{self, Read, Seek};
-use std::os::fd::OwnedFd;
+use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{MetadataExt, PermissionsExt, fchown};
 use std::path::{Path, PathBuf};
 
-use rustix::fs::{AtFlags, CWD, Dir, FileType, Mode, OFlags, SeekFrom, openat, seek, statat, unlinkat};
+use rustix::fs::{
+    AtFlags, CWD, Dir, FileType, Mode, OFlags, SeekFrom, Stat, XattrFlags, fsetxattr, fstat, lgetxattr,
+    lstat, openat, renameat, seek, statat, unlinkat,
+};
 use rustix::io::Errno;
+use rustix::rand::{GetRandomFlags, getrandom};
 use uo2cb_sys::error::{CommandError, warn};
 use uo2cb_sys::escape::{escape_path, strip_errno};
 use uo2cb_sys::statx::{self, FileId};
@@ -21,25 +27,65 @@ use uo2cb_sys::statx::{self, FileId};
 use super::shared_paths::can_hold_results;
 use super::system_dir_overlay::upper_layer_of;
 use crate::config::{Sandbox, TreeSource};
+use crate::paths::dir_entries;
 
-const COMPARED_BYTES: u64 = 1 << 20;
+/// The extended attribute in which a copy records its [`Version`].
+const MARK_XATTR: &str = "user.uo2cb.copy";
+const MAX_MARK_BYTES: usize = 512;
+
+/// A file's inode number, size, modification time and name. A mark stops matching if someone edits, renames or
+/// duplicates the file. The ctime cannot be included, because setting the mark changes it.
+#[derive(PartialEq)]
+struct Version(Vec<u8>);
+
+impl Version {
+    fn new(name: &OsStr, found: &Stat) -> Self {
+        let numbers =
+            format!("{} {} {}.{:09} ", found.st_ino, found.st_size, found.st_mtime, found.st_mtime_nsec);
+        Self([numbers.as_bytes(), name.as_bytes()].concat())
+    }
+
+    /// Returns `None` unless `path` is a copy that uo2cb has made and that nobody has changed since.
+    fn of_own_copy(path: &Path) -> Option<Self> {
+        let mut mark = [0; MAX_MARK_BYTES];
+        let length = lgetxattr(path, MARK_XATTR, &mut mark[..]).ok()?;
+        let version = Self::new(path.file_name()?, &lstat(path).ok()?);
+        (version.0 == mark[..length]).then_some(version)
+    }
+}
+
+/// If the host's file `path` is an unchanged copy from an earlier run, copies it into the new `root`. Returns whether
+/// it has done so. Unlike a bind mount, such a file can be removed and replaced.
+pub(super) fn restore_own_copy(path: &Path, root: &Path) -> bool {
+    let (Some(_), Some(name)) = (Version::of_own_copy(path), path.file_name()) else { return false };
+    let (Ok(source), Some(root)) = (open_to_read(CWD, path.as_os_str()), open_dir(root)) else {
+        return false;
+    };
+    create(&root, name, &source, name).is_ok()
+}
 
 /// A working directory that may be private to the sandbox.
 pub(crate) struct WorkingDir {
     path: PathBuf,
     /// `None` in a joined sandbox, which outlives the command and keeps the files for the next one.
     on_host: Option<OwnedFd>,
+    /// The unchanged copies from earlier runs that the host has at the start.
+    own_copies: BTreeMap<OsString, Version>,
 }
 
 impl WorkingDir {
     /// Must be called before the root is switched. Returns `None` if no file needs to be copied.
     pub(crate) fn open(sandbox: &Sandbox) -> Option<Self> {
         let path = std::env::current_dir().ok().filter(|path| can_hold_results(path) && !sandbox.is_trial)?;
-        let on_host = match sandbox.trees {
-            TreeSource::Joined => None,
-            _ => Some(open_dir(Path::new("."))?),
-        };
-        Some(Self { path, on_host })
+        if matches!(sandbox.trees, TreeSource::Joined) {
+            return Some(Self { path, on_host: None, own_copies: BTreeMap::new() });
+        }
+
+        let own_copies = dir_entries(&path)
+            .filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_file()))
+            .filter_map(|entry| Some((entry.file_name(), Version::of_own_copy(&entry.path())?)))
+            .collect();
+        Some(Self { path, on_host: Some(open_dir(Path::new("."))?), own_copies })
     }
 
     /// Must be called in the finished sandbox. Returns `None` if the directory is shared or read-only.
@@ -54,11 +100,20 @@ impl WorkingDir {
             dir: self,
         };
         files.before = files.entries().ok()?;
+        files.dir.own_copies.retain(|name, _| !is_gone(&files.in_sandbox, name));
         Some(files)
     }
 
     fn is_root(&self) -> bool {
         self.path == Path::new("/")
+    }
+
+    /// Whether the host still has the copy that the command started with. Otherwise, replacing or removing the file
+    /// could undo the work of another process, or of a parallel run.
+    fn has_own_copy(&self, name: &OsStr) -> bool {
+        let (Some(on_host), Some(version)) = (&self.on_host, self.own_copies.get(name)) else { return false };
+        statat(on_host, name, AtFlags::SYMLINK_NOFOLLOW)
+            .is_ok_and(|found| Version::new(name, &found) == *version)
     }
 }
 
@@ -66,9 +121,20 @@ fn open_dir(path: &Path) -> Option<OwnedFd> {
     statx::open(CWD, path, OFlags::DIRECTORY).ok()
 }
 
+/// Whether the regular file `name` has been removed, or replaced by a directory or a symlink. Any other type may be a
+/// device that is mounted on the file.
+fn is_gone(dir: &OwnedFd, name: &OsStr) -> bool {
+    match statat(dir, name, AtFlags::SYMLINK_NOFOLLOW) {
+        Ok(found) => {
+            matches!(FileType::from_raw_mode(found.st_mode), FileType::Directory | FileType::Symlink)
+        }
+        Err(errno) => errno == Errno::NOENT,
+    }
+}
+
 #[derive(PartialEq)]
 enum Entry {
-    File { size: i64, changed: (i64, i64) },
+    File { version: Version, changed: (i64, i64) },
     Other,
 }
 
@@ -104,11 +170,15 @@ impl NewFiles {
 
             let path = escape_path(&self.dir.path.join(&name));
             match (entry, &self.dir.on_host) {
-                (Entry::File { .. }, Some(on_host)) => {
-                    if let Err(error) = copy(&self.in_sandbox, on_host, &name) {
-                        failures.push(format!("cannot copy {path} to the host: {}", strip_errno(&error)));
+                (Entry::File { .. }, Some(on_host)) => match self.copy(on_host, &name) {
+                    Ok(()) => {}
+                    Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
+                        warn(&format!("the host keeps its own {path}; to change that file, use --share"))
                     }
-                }
+                    Err(error) => {
+                        failures.push(format!("cannot copy {path} to the host: {}", strip_errno(&error)))
+                    }
+                },
                 _ => left_behind.push(path),
             }
         }
@@ -121,10 +191,58 @@ impl NewFiles {
             ));
         }
         if failures.is_empty() {
-            return Ok(());
+            // Not after a failure, because the file that could not be copied may be a renamed copy.
+            return self.remove_copies();
         }
         let failures = failures.join("; ");
         Err(CommandError::new(format!("run: {failures}; start in another directory, or use --share")))
+    }
+
+    /// Fails with EEXIST if the host has a file of this name that must not be replaced.
+    fn copy(&self, on_host: &OwnedFd, name: &OsStr) -> io::Result<()> {
+        let source = match open_to_read(&self.in_sandbox, name) {
+            Err(Errno::NOENT) => return Ok(()),
+            other => other?,
+        };
+        if !self.dir.has_own_copy(name) {
+            return create(on_host, name, &source, name);
+        }
+
+        let mut random = [0; 8];
+        getrandom(&mut random, GetRandomFlags::empty())?;
+        let temporary = OsString::from(format!(".uo2cb-{:016x}", u64::from_ne_bytes(random)));
+        create(on_host, &temporary, &source, name)?;
+
+        // Check again, because a large file takes long to copy.
+        let renamed = if self.dir.has_own_copy(name) {
+            renameat(on_host, &temporary, on_host, name)
+        } else {
+            Err(Errno::EXIST)
+        };
+        if renamed.is_err() {
+            let _ = unlinkat(on_host, &temporary, AtFlags::empty());
+        }
+        Ok(renamed?)
+    }
+
+    /// Removes the host's copies of the files that the command has removed.
+    fn remove_copies(&self) -> Result<(), CommandError> {
+        let Some(on_host) = &self.dir.on_host else { return Ok(()) };
+        for name in self.dir.own_copies.keys() {
+            if is_gone(&self.in_sandbox, name) && self.dir.has_own_copy(name) {
+                match unlinkat(on_host, name, AtFlags::empty()) {
+                    Ok(()) | Err(Errno::NOENT) => {}
+                    Err(errno) => {
+                        let path = escape_path(&self.dir.path.join(name));
+                        let error = strip_errno(&io::Error::from(errno));
+                        return Err(CommandError::new(format!(
+                            "run: cannot remove {path} on the host: {error}"
+                        )));
+                    }
+                }
+            }
+        }
+        Ok(())
     }
 
     /// Lists the directory in the sandbox's layer, without mount points.
@@ -149,36 +267,28 @@ impl NewFiles {
             let is_own = FileId::at(&self.in_sandbox, name).is_ok_and(|id| id.mount == mount);
             if let Some(Ok(found)) = is_own.then(|| statat(&dir, name, AtFlags::SYMLINK_NOFOLLOW)) {
                 let changed = (found.st_ctime, found.st_ctime_nsec as i64);
-                entries.insert(name.into(), Entry::File { size: found.st_size, changed });
+                entries.insert(name.into(), Entry::File { version: Version::new(name, &found), changed });
             }
         }
         Ok(entries)
     }
 }
 
-fn open_to_read(dir: &OwnedFd, name: &OsStr) -> Result<File, Errno> {
+fn open_to_read(dir: impl AsFd, name: &OsStr) -> Result<File, Errno> {
     openat(dir, name, OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC, Mode::empty()).map(File::from)
 }
 
-/// Copies a file between two directories. An existing file is accepted only if it has the same contents.
-fn copy(from: &OwnedFd, to: &OwnedFd, name: &OsStr) -> io::Result<()> {
-    let source = match open_to_read(from, name) {
-        Err(Errno::NOENT) => return Ok(()),
-        other => other?,
-    };
-
+/// Creates `name` as a copy of `source`. Its mark is valid under `final_name`.
+fn create(dir: &OwnedFd, name: &OsStr, source: &File, final_name: &OsStr) -> io::Result<()> {
     let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::CLOEXEC;
-    match openat(to, name, flags, Mode::RUSR | Mode::WUSR) {
-        Ok(copy) => fill(&copy.into(), &source).inspect_err(|_| {
-            let _ = unlinkat(to, name, AtFlags::empty());
-        }),
-        Err(Errno::EXIST) if has_contents(to, name, &source).unwrap_or(false) => Ok(()),
-        Err(errno) => Err(errno.into()),
-    }
+    let copy = openat(dir, name, flags, Mode::RUSR | Mode::WUSR)?;
+    fill(&copy.into(), source, final_name).inspect_err(|_| {
+        let _ = unlinkat(dir, name, AtFlags::empty());
+    })
 }
 
 /// Keeps holes, because the file may be a large disk image.
-fn fill(mut copy: &File, source: &File) -> io::Result<()> {
+fn fill(mut copy: &File, source: &File, name: &OsStr) -> io::Result<()> {
     let found = source.metadata()?;
     let mut end = 0;
     while end < found.len() {
@@ -193,28 +303,12 @@ fn fill(mut copy: &File, source: &File) -> io::Result<()> {
         io::copy(&mut source.take(end - start), &mut copy)?;
     }
     copy.set_len(found.len())?;
+    copy.set_modified(found.modified()?)?;
+
+    // On a file system without extended attributes, the copy counts as the host's own file from now on.
+    let _ = fsetxattr(copy, MARK_XATTR, &Version::new(name, &fstat(copy)?).0, XattrFlags::empty());
 
     // Only root can set the owner. The copy never gets a set-user-ID bit.
     let _ = fchown(copy, Some(found.uid()), Some(found.gid()));
     copy.set_permissions(Permissions::from_mode(found.mode() & 0o777))
-}
-
-fn has_contents(dir: &OwnedFd, name: &OsStr, expected: &File) -> io::Result<bool> {
-    let found = statat(dir, name, AtFlags::SYMLINK_NOFOLLOW)?;
-    let size = expected.metadata()?.len();
-    if !FileType::from_raw_mode(found.st_mode).is_file() || found.st_size.unsigned_abs() != size {
-        return Ok(false);
-    }
-
-    let actual = open_to_read(dir, name)?;
-    let next_part = |file: &File| {
-        let mut part = Vec::new();
-        file.take(COMPARED_BYTES).read_to_end(&mut part).map(|_| part)
-    };
-    for _ in 0..size.div_ceil(COMPARED_BYTES) {
-        if next_part(&actual)? != next_part(expected)? {
-            return Ok(false);
-        }
-    }
-    Ok(true)
 }

@@ -9,6 +9,7 @@ use std::{fs, io};
 use rustix::fs::{Access, access};
 use uo2cb_sys::mountinfo::{Mount, Mounts};
 
+use super::new_files::restore_own_copy;
 use crate::paths::{INTERNAL_DIR, dir_entries, in_root, is_system};
 use crate::support::errors::{ignore_missing, with_path};
 use crate::support::{copy, mount_helpers};
@@ -47,6 +48,8 @@ pub(super) fn populate(root: &Path, omitted: &[&str], mounts: &Mounts, shared: &
         let target = in_root(root, &path);
         let added = if kind.is_symlink() {
             fs::read_link(&path).and_then(|link| std::os::unix::fs::symlink(link, &target))
+        } else if kind.is_file() && !shared.contains(&path) && restore_own_copy(&path, root) {
+            Ok(())
         } else if !kind.is_dir() {
             mount_helpers::bind_read_only(&path, &target, false)
         } else if is_system(&path) {
