@@ -191,8 +191,8 @@ impl NewFiles {
             ));
         }
         if failures.is_empty() {
-            // Not after a failure, because the file that could not be copied may be a renamed copy.
-            return self.remove_copies();
+            // A copy that is gone may have been moved to something that has not reached the host.
+            return if left_behind.is_empty() { self.remove_copies() } else { Ok(()) };
         }
         let failures = failures.join("; ");
         Err(CommandError::new(format!("run: {failures}; start in another directory, or use --share")))
