@@ -41,6 +41,11 @@ pub fn own_daemons(command: &mut Command) -> &mut Command {
     set_owner(command, getpid())
 }
 
+/// Keeps `command` from passing this daemon's owner on to the daemons that it starts.
+pub fn disown_daemons(command: &mut Command) -> &mut Command {
+    command.env_remove(OWNER_ENV_VAR)
+}
+
 /// The original parent. It is cached because getppid(2) returns another process once the parent has exited.
 static PARENT: OnceLock<Option<Pid>> = OnceLock::new();
 

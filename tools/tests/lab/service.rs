@@ -6,7 +6,7 @@ use crate::common::labs::Labs;
 use crate::common::{TestEnv, User, assert_contains_all, expect_exit, for_each_user, ok, program, until};
 
 fn start_lab(labs: &Labs, service: &str) {
-    ok(labs.command("lab up --nodes 2 --mode user --net namespaces --service").arg(service));
+    ok(labs.command("lab up --nodes 2 --mode user --service").arg(service));
 }
 
 for_each_user!(the_service_has_a_host_of_its_own, needs(Fuse, Namespaces));
@@ -30,7 +30,7 @@ fn the_service_has_a_host_of_its_own(user: User) {
 
 #[needs(Fuse, Namespaces)]
 #[test]
-fn only_network_faults_accept_the_name_of_the_service() {
+fn network_faults_accept_the_name_of_the_service() {
     let labs = Labs::with_namespaces(User::Current);
     start_lab(&labs, "exec sleep infinity");
 
@@ -43,7 +43,36 @@ fn only_network_faults_accept_the_name_of_the_service() {
         assert_eq!(labs.status("lab").cut, cut, "{arguments}");
         labs.ok("lab heal");
     }
-    labs.expect_error("lab kill service", 2, "the service is not a node");
+    labs.expect_error("lab wait fenced service", 2, "the service is not a node");
+}
+
+for_each_user!(the_service_boots_again_with_its_data, needs(Fuse, Namespaces));
+fn the_service_boots_again_with_its_data(user: User) {
+    let labs = Labs::with_namespaces(user);
+    let service = "trap 'echo clean exit; exit 1' TERM; echo x >>$UO2CB_DATA/boots; ls /run | grep -x old; touch /run/old
+        echo boot $(wc -l <$UO2CB_DATA/boots); while :; do sleep 0.1; done";
+    let await_boot =
+        |count| until("the service runs", || labs.ok("lab logs").contains(&format!("| boot {count}\n")));
+    start_lab(&labs, service);
+    await_boot(1);
+
+    labs.ok("lab kill service");
+    labs.fails("lab run service -- true", "service is not running (it was killed)");
+    labs.ok("lab start service");
+    await_boot(2);
+    assert!(!labs.ok("lab logs").contains("clean exit"));
+
+    labs.ok("lab pause service");
+    labs.fails("lab run service -- true", "on service while it is paused");
+    labs.ok("lab resume service");
+    assert_eq!(labs.ok("lab run service --shared-namespaces -- ls /run/old"), "/run/old\n");
+
+    ok(labs.command("lab fault").arg("stop service for 100ms"));
+    await_boot(3);
+    assert!(labs.ok("lab logs").contains("| clean exit\n"));
+    assert!(!labs.ok("lab logs").contains("| old\n"));
+    assert_eq!(labs.status("lab").nodes.len(), 2);
+    assert!(!labs.status("lab").verdict.reasons().concat().contains("the service has exited"));
 }
 
 #[needs(Fuse, Namespaces)]
@@ -74,7 +103,7 @@ fn a_service_is_refused_where_it_can_have_no_host() {
     env.write("schedule", "uo2cb-schedule 1\n1s partition-pair n1 service for 1s");
 
     for (arguments, error) in [
-        ("lab up --service true", "add --net namespaces"),
+        ("lab up --service true --net loopback", "omit --net loopback"),
         ("lab up --service true --vm", "cannot be used with"),
         ("lab up --service true --net namespaces --nodes 254", "at most 253 nodes"),
         ("lab check --service true --vm -- true", "cannot be used with"),

@@ -29,14 +29,14 @@ fn parse_host(word: &str) -> Option<u8> {
 pub(super) fn parse_nodes(text: &str) -> Result<NodeList, String> {
     match parse_hosts(text)? {
         NodeList::Listed(hosts) if hosts.contains(&SERVICE) => {
-            Err("the service is not a node; only the network faults accept its name".into())
+            Err("the service is not a node of the cluster".into())
         }
         nodes => Ok(nodes),
     }
 }
 
 /// Like [`parse_nodes`], but the list may include `service`.
-fn parse_hosts(text: &str) -> Result<NodeList, String> {
+pub(super) fn parse_hosts(text: &str) -> Result<NodeList, String> {
     if text.trim() == "all" {
         return Ok(NodeList::All);
     }
@@ -99,7 +99,7 @@ impl fmt::Display for NodeList {
         match self {
             Self::All => f.write_str("all"),
             Self::Listed(nodes) => {
-                let names: Vec<_> = nodes.iter().map(|node| format!("n{node}")).collect();
+                let names: Vec<_> = nodes.iter().map(|node| host_name(*node)).collect();
                 f.write_str(&names.join(","))
             }
         }
@@ -109,8 +109,8 @@ impl fmt::Display for NodeList {
 /// The nodes to which a command applies.
 #[derive(Args)]
 pub(crate) struct Nodes {
-    /// A node (3 or n3), a list of nodes (1,3), or `all`
-    #[arg(value_name = "NODES", value_parser = parse_nodes, required = true)]
+    /// A node (3 or n3), a list of nodes (1,3), `all` nodes, or `service`
+    #[arg(value_name = "NODES", value_parser = parse_hosts, required = true)]
     nodes: Vec<NodeList>,
 }
 
@@ -134,7 +134,8 @@ impl Nodes {
         }
         if self.nodes.contains(&NodeList::All) {
             let applicable = lab.nodes.iter().filter(|node| applies_to(request, &node.state));
-            nodes = applicable.map(|node| node.num).collect();
+            nodes.retain(|node| *node == SERVICE);
+            nodes.extend(applicable.map(|node| node.num));
         }
 
         let send = move |node| send_action(&lab_dir, request, node, after_ms);

@@ -12,12 +12,14 @@ use uo2cb::protocol::{Lab, LabNode, LabNodeState, Status, WaitResult};
 use uo2cb_control::{Client, Failure};
 use uo2cb_fast_clock::Waiter;
 use uo2cb_lab::LabDir;
-use uo2cb_lab::client::{find_node, query_status};
+use uo2cb_lab::client::{find_node, query_status, send_request};
 use uo2cb_lab::conditions::{Evaluation, check_agreement, check_fenced};
 use uo2cb_lab::node_status::query_all;
+use uo2cb_lab::rpc::LabRequest;
 use uo2cb_lab::rpc::unknown_node_message;
 use uo2cb_node::device::ocfs2::Uuid;
 use uo2cb_process::{Progress, json_line, print_text};
+use uo2cb_protocol::StackRule;
 use uo2cb_sys::error::{CommandError, ErrorKind};
 use uo2cb_sys::escaped_names;
 use uo2cb_sys::hang_detection::parallel_map;
@@ -31,6 +33,9 @@ use crate::cli::wait::{
 
 /// The interval, in real time, for polling a condition about the whole lab.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// How many crashes the error of a timeout names.
+const MAX_CAUSES: usize = 4;
+
 /// Default timeout for VM labs with the disk heartbeat. In emulated VMs, an isolated node is declared dead
 /// only after 133 s.
 const VM_DEFAULT_TIMEOUT: Duration = Duration::from_secs(180);
@@ -103,8 +108,17 @@ Examples:
 }
 
 impl WaitAll {
-    pub(super) fn run(mut self, dir: &Path) -> Result<(), CommandError> {
+    pub(super) fn run(self, dir: &Path) -> Result<(), CommandError> {
         let lab_dir = LabDir::open(dir)?;
+        self.wait(lab_dir.clone()).map_err(|mut error| {
+            if error.kind == ErrorKind::Timeout {
+                error.message.extend(likely_causes(&lab_dir).iter().map(|cause| format!("; {cause}")));
+            }
+            error
+        })
+    }
+
+    fn wait(mut self, lab_dir: LabDir) -> Result<(), CommandError> {
         let lab = query_status(&lab_dir)?;
         if lab.net == "machines" && lab.heartbeat_mode == "disk" {
             self.options.extend_default(VM_DEFAULT_TIMEOUT);
@@ -151,6 +165,20 @@ impl WaitAll {
             }
         }
     }
+}
+
+/// The crashes of stacks, and the state of a service that is not up. They do not end a wait, because a test may have
+/// caused them.
+fn likely_causes(lab_dir: &LabDir) -> Vec<String> {
+    let violations = query_status(lab_dir).map(|lab| lab.broken).unwrap_or_default().into_iter();
+    let crashes = violations.filter(|violation| violation.stack_rule() == StackRule::StackExit);
+
+    let mut causes: Vec<_> = crashes.map(|violation| violation.text).collect();
+    if let Ok(answer) = send_request(lab_dir, LabRequest::Warnings) {
+        causes.extend_from_slice(answer.warnings());
+    }
+    causes.truncate(MAX_CAUSES);
+    causes
 }
 
 fn check_all_fenced(lab: &Lab, nums: &[u8]) -> Result<Evaluation, CommandError> {

@@ -180,6 +180,10 @@ impl LabLayout {
         }
     }
 
+    pub(crate) fn first_region(&self) -> String {
+        self.regions.first().map(|(name, _)| name.to_string()).unwrap_or_default()
+    }
+
     fn boot_regions(&self, cluster: &Cluster) -> Vec<NewRegion> {
         if self.heartbeat_on_mount {
             return Vec::new();

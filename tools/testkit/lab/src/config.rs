@@ -30,6 +30,10 @@ pub struct LabConfig {
     pub network_mode: NetworkMode,
     /// The shell command of a service on one more host. It needs [`NetworkMode::Namespaces`].
     pub service: Option<OsString>,
+    /// The command line of the stack that runs on every node. Empty if the lab runs none.
+    pub stack: Vec<OsString>,
+    /// Whether the stacks wait for [`LabRequest::StartStacks`](crate::rpc::LabRequest::StartStacks).
+    pub defers_stack: bool,
     /// The number of heartbeat regions. Must be 1 if there are user disks or a volume.
     pub regions: u8,
     /// Existing disks to use instead of new ones. The first one holds the heartbeat region. Any others are

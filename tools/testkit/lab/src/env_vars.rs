@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::{env, fs, io};
 
-use uo2cb_protocol::Lab;
+use uo2cb_protocol::{Lab, host_name};
 use uo2cb_sandbox::Environment;
 use uo2cb_sys::which;
 
@@ -35,7 +35,7 @@ pub fn for_node(lab_dir: &LabDir, lab: &Lab, node: u8) -> io::Result<Environment
     Ok(vec![
         ("UO2CB_DATA", data.into()),
         ("UO2CB_LAB", lab_dir.path().into()),
-        ("UO2CB_NODE", format!("n{node}").into()),
+        ("UO2CB_NODE", host_name(node).into()),
         ("UO2CB_NODES", nodes.join(" ").into()),
         (REGION_VAR, region.unwrap_or_else(first_region)),
         ("PATH", extended_path.unwrap_or(path)),

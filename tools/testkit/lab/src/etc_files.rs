@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::{fs, io};
 
 use uo2cb_node::setup::{Conf, Settings};
+use uo2cb_protocol::host_name;
 use uo2cb_sandbox::{HOSTNAME, HOSTS, MACHINE_ID, etc_hosts, machine_id, o2cb_defaults};
 use uo2cb_sys::dir_tree::TempDir;
 
@@ -48,7 +49,7 @@ pub fn ensure_dir(lab_dir: &LabDir, node: u8, node_entry: &NodeEntry) -> io::Res
 
 /// Returns the hostname and machine ID files, as pairs of a path below /etc and the content.
 pub(crate) fn identity(lab_dir: &LabDir, node: u8) -> [(&'static str, String); 2] {
-    [(HOSTNAME, format!("n{node}\n")), (MACHINE_ID, machine_id(&lab_dir.mount_point(node)))]
+    [(HOSTNAME, host_name(node) + "\n"), (MACHINE_ID, machine_id(&lab_dir.mount_point(node)))]
 }
 
 /// Returns the cluster files that differ from the host's, as pairs of a path below /etc and the content.

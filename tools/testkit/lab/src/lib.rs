@@ -7,6 +7,7 @@
 //!
 //! - [`LabConfig`] describes the lab to start.
 //! - [`Supervisor`] is a background process that is the parent of all nodes and runs the switch between them.
+//!   It also runs the stacks and the service, through [`stack_process`], and injects all faults.
 //! - [`checker`] finds the violations of the user heartbeat's rules, without I/O.
 //! - [`LabDir`] is the lab directory. It identifies the lab and holds its trees, logs, disks and sockets.
 //! - Other processes send the requests in [`rpc`] to the supervisor through [`client`], and stop the lab through [`teardown`].
@@ -21,6 +22,7 @@ pub mod client;
 mod cluster_layout;
 pub mod conditions;
 mod config;
+mod crash;
 mod disks;
 pub mod env_vars;
 pub mod etc_files;

@@ -15,6 +15,7 @@ use rustix::process::{PidfdFlags, pidfd_open, setsid};
 use rustix::thread::{ThreadNameSpaceType, move_into_link_name_space, move_into_thread_name_spaces};
 use uo2cb_control::Client;
 use uo2cb_process::daemonize::close_inherited;
+use uo2cb_protocol::host_name;
 use uo2cb_sandbox::namespaces::shm;
 use uo2cb_sys::process_tree;
 
@@ -39,7 +40,10 @@ pub fn enter(entry: &NodeEntry, plain: bool) -> io::Result<Option<OwnedFd>> {
     // Open all namespaces before entering any, because the supervisor may not be visible in /proc afterwards.
     let open = |fd| File::open(format!("/proc/{}/fd/{fd}", entry.supervisor_pid));
     let mut namespaces = Vec::new();
-    if entry.in_user_namespace {
+    // A command that the supervisor has started is already there, and setns(2) would fail.
+    let user_namespace = |process: &str| fs::read_link(format!("/proc/{process}/ns/user")).ok();
+    if entry.in_user_namespace && user_namespace("self") != user_namespace(&entry.supervisor_pid.to_string())
+    {
         for name in ["user", "mnt"] {
             namespaces.push(File::open(format!("/proc/{}/ns/{name}", entry.supervisor_pid))?);
         }
@@ -95,7 +99,7 @@ pub fn join(lab_dir: &LabDir, node: u8, daemon: u32) -> io::Result<()> {
 /// Starts the shared sandbox. Returns when the holder listens on its socket.
 fn start_holder(lab_dir: &LabDir, node: u8, name: &str) -> io::Result<()> {
     let mut command = command(lab_dir.path())?;
-    command.args(["run", &node.to_string(), "--hold", name]).current_dir("/");
+    command.args(["run", &host_name(node), "--hold", name]).current_dir("/");
     close_inherited(&mut command).stdout(Stdio::piped()).stderr(Stdio::piped());
     // Make `lab run` a session leader, so that it outlives the process that started it.
     // SAFETY: between fork and exec, the closure only makes one system call.

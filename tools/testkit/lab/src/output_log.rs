@@ -1,13 +1,16 @@
 //! Copies the output of a command on a node into the node's log, with a timestamp for each line.
 
+use std::collections::VecDeque;
 use std::fs::File;
 use std::io::{self, Read, Write};
 use std::path::PathBuf;
 
+use uo2cb_core::escape_control_chars;
 use uo2cb_fast_clock::{FastClock, unix_now};
 use uo2cb_process::json_line;
 use uo2cb_protocol::{Details, LogLine, Time, make};
 use uo2cb_sys::error::CommandError;
+use uo2cb_sys::escape::shorten;
 
 use crate::LabDir;
 use crate::tail_file::TailFile;
@@ -20,6 +23,16 @@ const MAX_LINE_BYTES: usize = 2000;
 /// cannot drop its old lines, because a timeline needs the daemon's.
 const MAX_LOG_BYTES: u64 = 8 << 20;
 pub(crate) const OVERFLOW: &str = "overflow";
+/// How much of the last output the description of an exit quotes.
+const QUOTED_LINES: usize = 3;
+const QUOTED_CHARS: usize = 200;
+
+/// Adds a line from uo2cb to the output in the log of `node`.
+pub(crate) fn log_note(lab_dir: &LabDir, node: u8, note: &str) {
+    if let Ok(mut output) = LoggedOutput::new(format!("uo2cb: {note}").as_bytes(), lab_dir, node) {
+        let _ = io::copy(&mut output, &mut io::sink());
+    }
+}
 
 /// A reader of a command's output that logs each line that passes through it.
 pub struct LoggedOutput<R> {
@@ -31,6 +44,8 @@ pub struct LoggedOutput<R> {
     is_json: bool,
     clock: Option<FastClock>,
     line: Vec<u8>,
+    /// The latest lines that are not blank, newest first.
+    last_lines: VecDeque<String>,
 }
 
 impl<R: Read> LoggedOutput<R> {
@@ -52,12 +67,26 @@ impl<R: Read> LoggedOutput<R> {
             is_json: first_byte == [b'{'],
             clock,
             line: Vec::new(),
+            last_lines: VecDeque::new(),
         })
+    }
+
+    /// Quotes the end of the output on one line.
+    pub(crate) fn last_lines(&self) -> String {
+        let unfinished = String::from_utf8_lossy(self.line.trim_ascii());
+        let lines = self.last_lines.iter().rev().map(String::as_str).chain([&*unfinished]);
+        let quote = |line| escape_control_chars(&shorten(line, QUOTED_CHARS)).to_string();
+        lines.filter(|line| !line.is_empty()).map(quote).collect::<Vec<_>>().join(" | ")
     }
 
     fn log_line(&mut self) {
         let line = std::mem::take(&mut self.line);
         let message = String::from_utf8_lossy(&line).trim_end().replace(char::is_control, " ");
+        if !message.is_empty() {
+            self.last_lines.truncate(QUOTED_LINES - 1);
+            self.last_lines.push_front(message.trim_start().into());
+        }
+
         let time = Time::from(unix_now(self.clock.as_ref()));
         let text = if self.is_json {
             let details = make!(Details { about: Some(OUTPUT.into()) });

@@ -19,6 +19,7 @@ use rustix::stdio::{stderr, stdout};
 use uo2cb_process::signal_queue::{CallerMask, Received, SignalQueue, relay_group_signal};
 use uo2cb_process::signals::{self, reraise_signal};
 use uo2cb_process::spawn;
+use uo2cb_protocol::host_name;
 use uo2cb_sys::error::CommandError;
 
 use crate::LabDir;
@@ -152,8 +153,11 @@ fn collect_failures(all: &[Running]) -> Option<ExitStatus> {
         let mut status = running.status.unwrap_or_default();
         if status.success() {
             if let Some(error) = &running.write_error {
-                CommandError::new(format!("n{}: cannot write the command's output: {error}", running.node))
-                    .report();
+                CommandError::new(format!(
+                    "{}: cannot write the command's output: {error}",
+                    host_name(running.node)
+                ))
+                .report();
                 status = ExitStatus::from_raw(WRAPPER_FAILED << 8);
             }
         }
@@ -221,8 +225,9 @@ fn start(
     caller_mask: CallerMask,
     events: &Sender<Event>,
 ) -> Result<Running, CommandError> {
-    let failed =
-        |error: io::Error| CommandError::new(format!("cannot start the command on n{node}: {error}"));
+    let failed = |error: io::Error| {
+        CommandError::new(format!("cannot start the command on {}: {error}", host_name(node)))
+    };
     // SAFETY: between fork and exec, the closure only makes one system call.
     unsafe { command.pre_exec(|| Ok(set_parent_process_death_signal(Some(Signal::KILL))?)) };
     caller_mask.restore_on_exec(&mut command);

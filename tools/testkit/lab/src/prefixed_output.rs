@@ -2,6 +2,8 @@
 
 use std::io::{self, BufRead, BufReader, Read, Write};
 
+use uo2cb_protocol::host_name;
+
 /// A longer line is copied in pieces, which the output of other nodes may separate.
 const MAX_LINE_BYTES: u64 = 1 << 20;
 
@@ -15,7 +17,7 @@ pub(crate) fn copy_with_prefix(node: u8, from: impl Read, mut to: impl Write) ->
     let mut result = Ok(());
     let mut is_line_start = true;
     loop {
-        let mut line = if is_line_start { format!("n{node}: ").into_bytes() } else { Vec::new() };
+        let mut line = if is_line_start { format!("{}: ", host_name(node)).into_bytes() } else { Vec::new() };
         let count = (&mut from).take(MAX_LINE_BYTES).read_until(b'\n', &mut line)?;
         if count == 0 && is_line_start {
             return result;

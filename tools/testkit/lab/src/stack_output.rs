@@ -17,20 +17,32 @@ use crate::LabDir;
 use crate::output_log::LoggedOutput;
 use crate::tail_file::TailFile;
 
-/// The open output pipes of one run. Each belongs to a thread that copies from it.
-#[derive(Default)]
-pub struct OutputPipes(Mutex<Vec<Weak<Mutex<Copier>>>>);
+/// The open output pipes of one lab. Each belongs to a thread that copies from it.
+#[derive(Clone, Default)]
+pub struct OutputPipes(Arc<Mutex<Vec<Weak<Mutex<Copier>>>>>);
+
+/// The output of one command.
+pub(crate) struct Output(Arc<Mutex<Copier>>);
+
+impl Output {
+    /// Quotes the end of what the command has printed so far.
+    pub(crate) fn last_lines(&self) -> String {
+        let mut copier = self.0.lock();
+        copier.copy_available();
+        copier.output.last_lines()
+    }
+}
 
 struct Copier {
     pipe: Arc<File>,
     /// Reads from `pipe`.
     output: LoggedOutput<Arc<File>>,
-    file: TailFile,
+    file: Option<TailFile>,
 }
 
 impl OutputPipes {
-    /// Returns the write end of a new pipe, whose data goes to `path` and to the log of `node`.
-    pub fn open(&self, lab: &Path, node: u8, path: &Path) -> io::Result<OwnedFd> {
+    /// Returns the write end of a new pipe, whose data goes to the log of `node`, and to `path`.
+    pub(crate) fn open(&self, lab: &Path, node: u8, path: Option<&Path>) -> io::Result<(OwnedFd, Output)> {
         let (reader, writer) = pipe_with(PipeFlags::CLOEXEC)?;
         ioctl_fionbio(&reader, true)?;
         let pipe = Arc::new(File::from(reader));
@@ -38,8 +50,9 @@ impl OutputPipes {
         let failed = |error: CommandError| io::Error::other(error.message);
         let lab_dir = LabDir::open(lab).map_err(failed)?;
         let output = LoggedOutput::new(Arc::clone(&pipe), &lab_dir, node).map_err(failed)?;
-        let copier =
-            Arc::new(Mutex::new(Copier { pipe: Arc::clone(&pipe), output, file: TailFile::open(path)? }));
+        let file = path.map(TailFile::open).transpose()?;
+        let copier = Arc::new(Mutex::new(Copier { pipe: Arc::clone(&pipe), output, file }));
+        let output = Output(Arc::clone(&copier));
 
         let mut copiers = self.0.lock();
         copiers.retain(|copier| copier.strong_count() > 0);
@@ -51,7 +64,7 @@ impl OutputPipes {
             }
         };
         spawn("output", copy_until_closed).map_err(failed)?;
-        Ok(writer)
+        Ok((writer, output))
     }
 
     /// Returns once all that the stacks have printed so far is in the files. Joining the threads would not do, because
@@ -74,7 +87,9 @@ impl Copier {
         let Ok(count) = self.output.read(&mut buffer) else { return true };
 
         // On a full disk, keep reading, so that the stack does not get SIGPIPE.
-        let _ = self.file.write_all(&buffer[..count]);
+        if let Some(file) = &mut self.file {
+            let _ = file.write_all(&buffer[..count]);
+        }
         count > 0
     }
 }

@@ -5,15 +5,20 @@ use std::collections::HashSet;
 use std::ffi::{OsStr, OsString};
 use std::fs::{self, File};
 use std::io;
+use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStdin, ChildStdout, Command, ExitStatus, Stdio};
+use std::sync::Arc;
 use std::time::Duration;
 
 use rustix::fd::OwnedFd;
-use rustix::process::{Pid, Signal};
+use rustix::process::{Pid, Resource, Rlimit, Signal, setrlimit};
+use uo2cb_process::parent_death;
+use uo2cb_protocol::host_name;
 use uo2cb_sys::error::CommandError;
 use uo2cb_sys::process_handle::ProcessHandle;
 use uo2cb_sys::process_tree::{self, Stopped};
+use uo2cb_sys::procfs::fd_path;
 use uo2cb_sys::{exec_error, which};
 
 use crate::client;
@@ -43,12 +48,13 @@ pub fn check_executable(command: &[OsString]) -> Result<(), CommandError> {
 }
 
 /// Starts the stacks of a lab, and other commands in their namespaces.
+#[derive(Clone, Default)]
 pub struct StackLauncher {
     /// The lab directory.
     pub lab: PathBuf,
     /// The stack's command line.
     pub command: Vec<OsString>,
-    /// The heartbeat region whose membership is checked.
+    /// The value of `UO2CB_REGION`. If this is empty, the environment or the lab decides.
     pub region: String,
     /// Whether the nodes are VMs.
     pub vm: bool,
@@ -59,6 +65,16 @@ pub struct StackLauncher {
     pub seed: Option<u64>,
     /// The pipes of the commands that have been started.
     pub output: OutputPipes,
+    /// Set in the supervisor, which has left the working directory and raised its limits.
+    pub origin: Option<Arc<Origin>>,
+}
+
+/// What a command inherits from the caller of `lab up`.
+pub struct Origin {
+    /// The working directory.
+    pub(crate) dir: OwnedFd,
+    /// The limit for open files.
+    pub(crate) file_limit: Rlimit,
 }
 
 impl StackLauncher {
@@ -71,7 +87,7 @@ impl StackLauncher {
         }
         client::run(&mut self.command(node, &[], &["true".into()])?)?.map_err(|failure| {
             match failure.message() {
-                "" => io::Error::other(format!("n{node}: {}", failure.status)),
+                "" => io::Error::other(format!("{}: {}", host_name(node), failure.status)),
                 why => io::Error::other(why),
             }
         })
@@ -79,14 +95,29 @@ impl StackLauncher {
 
     /// Starts the stack on `node`. `dir` is the run's directory.
     pub fn spawn(&self, node: u8, node_pid: u32, dir: &Path) -> io::Result<StackProcess> {
-        let failure = failure_path(dir, node);
+        self.spawn_command(
+            node,
+            node_pid,
+            &self.command,
+            failure_path(dir, node),
+            self.open_output(node, dir)?,
+        )
+    }
+
+    /// Starts `args` on `host`. `lab run` writes to the file `failure` if it cannot do so.
+    pub(crate) fn spawn_command(
+        &self,
+        host: u8,
+        host_pid: u32,
+        args: &[OsString],
+        failure: PathBuf,
+        output: OwnedFd,
+    ) -> io::Result<StackProcess> {
         let mut options = vec!["--failure".into(), failure.clone().into_os_string()];
         options.extend(self.shared_dirs.iter().flat_map(|dir| ["--share".into(), dir.into()]));
 
-        let mut command = self.command(node, &options, &self.command)?;
-        let output = self.open_output(node, dir)?;
-        let child = command.stdout(output.try_clone()?).stderr(output).spawn()?;
-        self.supervise(child, Some(failure), node_pid)
+        let child = self.command(host, &options, args)?.stdout(output.try_clone()?).stderr(output).spawn()?;
+        self.supervise(child, Some(failure), host_pid)
     }
 
     /// Starts another command on `node`, with pipes for its standard input and output. Its standard error
@@ -116,15 +147,23 @@ impl StackLauncher {
         if self.seed.is_none() {
             return Ok(File::options().append(true).open(path)?.into());
         }
-        self.output.open(&self.lab, node, &path)
+        Ok(self.output.open(&self.lab, node, Some(&path))?.0)
     }
 
     /// Builds a `lab run` command that runs `args` on a node. The processes that it starts and the contents
     /// of /run persist until the node exits.
     pub fn command(&self, node: u8, options: &[OsString], args: &[OsString]) -> io::Result<Command> {
         let mut command = client::command(&self.lab)?;
-        command.args(["run", &format!("n{node}"), "--shared-namespaces"]).args(options).arg("--").args(args);
-        command.env("UO2CB_REGION", &self.region);
+        command.args(["run", &host_name(node), "--shared-namespaces"]).args(options).arg("--").args(args);
+        if !self.region.is_empty() {
+            command.env("UO2CB_REGION", &self.region);
+        }
+        if let Some(origin) = &self.origin {
+            let limit = origin.file_limit;
+            parent_death::disown_daemons(&mut command).current_dir(fd_path(&origin.dir));
+            // SAFETY: between fork and exec, the closure only makes one system call.
+            unsafe { command.pre_exec(move || Ok(setrlimit(Resource::Nofile, limit)?)) };
+        }
         if let Some(seed) = self.seed {
             command.env("UO2CB_SEED", seed.to_string());
         }
@@ -147,7 +186,7 @@ pub enum StackExit {
 pub struct StackProcess {
     child: Child,
     process: ProcessHandle,
-    /// Set once the check has signaled the stack to exit. Contains the killed processes. They
+    /// Set once a fault has signaled the stack to exit. Contains the killed processes. They
     /// must exit before the stack restarts, because they may still hold its port.
     killed: Option<Vec<ProcessHandle>>,
     /// The processes that are stopped to simulate a hang. Dropping an entry resumes them.
@@ -160,16 +199,20 @@ pub struct StackProcess {
 }
 
 impl StackProcess {
-    /// Returns a process that has yet to exit, or `None` if all have exited. The candidates are
-    /// `lab run` and the processes in `killed`.
-    pub fn pending_process(&self) -> Option<&ProcessHandle> {
-        let mut all = [&self.process].into_iter().chain(self.killed.iter().flatten());
-        all.find(|process| !process.has_exited(Duration::ZERO))
+    /// The process of `lab run`.
+    pub(crate) fn handle(&self) -> &ProcessHandle {
+        &self.process
+    }
+
+    /// Whether `lab run` has exited, and the stack has been told to. Its killed processes may take longer.
+    pub(crate) fn is_awaiting_killed(&self) -> bool {
+        self.killed.is_some() && self.process.has_exited(Duration::ZERO)
     }
 
     /// Returns why the stack exited, or `None` if it is still running.
     pub fn poll_exit(&mut self) -> Option<StackExit> {
-        if self.pending_process().is_some() {
+        let mut all = [&self.process].into_iter().chain(self.killed.iter().flatten());
+        if !all.all(|process| process.has_exited(Duration::ZERO)) {
             return None;
         }
 
@@ -202,7 +245,7 @@ impl StackProcess {
         self.killed.is_none() && !self.process.has_exited(Duration::ZERO)
     }
 
-    /// The exit status of a stack that exited by itself. `None` if the stack is still running or the check
+    /// The exit status of a stack that exited by itself. `None` if the stack is still running or a fault
     /// has signaled it to exit.
     pub fn own_exit_status(&mut self) -> Option<ExitStatus> {
         let status = self.child.try_wait().ok()?;

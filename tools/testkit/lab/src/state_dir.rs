@@ -148,7 +148,7 @@ impl LabDir {
 
     /// The mount point of a node's configfs tree.
     pub fn mount_point(&self, node: u8) -> PathBuf {
-        self.0.join(format!("n{node}"))
+        self.0.join(host_name(node))
     }
 
     /// The path of a node's file or directory with the given suffix:

@@ -263,7 +263,15 @@ enum EntryKind {
 }
 
 /// The entries that only a lab with a service creates.
-pub(crate) const SERVICE_ENTRIES: [&str; 3] = ["service.log", "service.overflow", "service.data"];
+pub(crate) const SERVICE_ENTRIES: [&str; 7] = [
+    "service",
+    "service.sys",
+    "service.debug",
+    "service.etc",
+    "service.log",
+    "service.overflow",
+    "service.data",
+];
 
 /// The entries that a lab with this many nodes may create, except for its disks.
 pub(crate) fn entry_names(nodes: u8, vm: bool) -> impl Iterator<Item = String> {
@@ -284,7 +292,7 @@ fn owned_kind(files: Option<&FileNames>, name: &str) -> Option<EntryKind> {
 
 fn entry_kind(name: &str) -> Option<EntryKind> {
     let number = |text: &str| text.parse::<u8>().is_ok_and(|number| number.to_string() == text);
-    let node = |name: &str| name.strip_prefix('n').is_some_and(number);
+    let node = |name: &str| name == "service" || name.strip_prefix('n').is_some_and(number);
     let region = |name: &str| name.strip_prefix('R').is_some_and(|rest| rest.is_empty() || number(rest));
     let temporary = |prefix: &str| name.strip_prefix(prefix).is_some_and(|random| random.len() == 6);
 
@@ -292,8 +300,7 @@ fn entry_kind(name: &str) -> Option<EntryKind> {
         "run" => Some(EntryKind::Dir),
         "keeper" | "cluster.conf" => Some(EntryKind::File),
         _ if is_temp_description(name) => Some(EntryKind::File),
-        "lab.log" | "faults.log" | "service.log" | "service.overflow" => Some(EntryKind::Artifact),
-        "service.data" => Some(EntryKind::Data),
+        "lab.log" | "faults.log" => Some(EntryKind::Artifact),
         _ if node(name) => Some(EntryKind::MountPoint),
         // Temporary directories of a process that was killed before it could rename or remove them.
         _ if temporary(".uo2cb-") => Some(EntryKind::SocketDir),

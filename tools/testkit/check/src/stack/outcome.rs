@@ -134,6 +134,8 @@ pub(super) struct RunOutcome {
     pub(super) error: Option<CommandError>,
     /// The fences that targeted a healthy node, each with its time relative to the start of the run.
     pub(super) unprovoked_fences: Vec<(Duration, Fence)>,
+    /// The warnings of crashes before a join, each with its time relative to the start of the run.
+    pub(super) early_crashes: Vec<(Duration, String)>,
     /// The fence loop of which the check has warned, with its time relative to the start of the run.
     pub(super) fence_loop: Option<(Duration, String)>,
     /// The measured failure detection time, from a node's death until all peers had removed their symlinks
@@ -170,7 +172,7 @@ pub(super) struct RunOutcome {
 
 impl RunOutcome {
     pub(super) fn has_warning(&self) -> bool {
-        self.fence_loop.is_some() || !self.unprovoked_fences.is_empty()
+        self.fence_loop.is_some() || !self.unprovoked_fences.is_empty() || !self.early_crashes.is_empty()
     }
 
     /// Records that `step` has taken effect at the Unix time `time`.

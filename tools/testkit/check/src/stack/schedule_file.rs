@@ -31,6 +31,8 @@ const SETTINGS: [&str; 8] =
     ["nodes", "regions", "seed", "detection-time", "final-kill", "timeout", "reboot-delay", "ignore-rule"];
 /// The steps are checked against these settings.
 const EARLY_SETTINGS: [&str; 2] = ["nodes", "regions"];
+/// These steps need the check's simulated mounts, its phases, or a new lab.
+const ONLY_IN_A_CHECK: [&str; 4] = ["mount", "slow", "recover", "renumber"];
 const DEFAULT_NODES: u8 = 3;
 const MAX_FILE_BYTES: u64 = 1 << 20;
 const MAX_STEPS: usize = 1000;
@@ -235,6 +237,28 @@ impl Schedule {
         Ok(schedule)
     }
 
+    /// Parses one fault for a lab with this many `nodes`. Its start time is optional.
+    pub fn parse_single_fault(
+        text: &str,
+        nodes: u8,
+        supported: &[FaultType],
+    ) -> Result<ScheduledFault, String> {
+        let line = text.split('#').next().unwrap_or_default().trim();
+        let line = if line.starts_with(char::is_alphabetic) { format!("0s {line}") } else { line.into() };
+        let name = line.split_whitespace().nth(1).unwrap_or_default();
+        if ONLY_IN_A_CHECK.contains(&name) {
+            return Err(format!(
+                "`{name}` makes sense only in a check; put it in a schedule for `lab check --replay`"
+            ));
+        }
+
+        let mut schedule = Self { nodes, ..Self::default() };
+        let mut words = Words(line.split_whitespace().peekable());
+        schedule.parse_step(&mut words, &[], supported)?;
+        words.end()?;
+        Ok(schedule.steps.remove(0))
+    }
+
     /// Parses the header, a setting or a step. `seen` has the first word of each earlier line that is not a step.
     fn parse_line(
         &mut self,
@@ -376,8 +400,10 @@ impl Schedule {
         let nodes = self.nodes;
         let needs_node = !matches!(kind, FaultType::PartitionGroups | FaultType::Renumber)
             && !FaultType::OF_FENCE_DEVICE.contains(&kind);
+        let accepts_service =
+            kind.is_network_fault() || matches!(kind, FaultType::Kill | FaultType::Stop | FaultType::Pause);
         let node = match needs_node {
-            true if kind.is_network_fault() && words.skip(&host_name(SERVICE)) => Some(SERVICE),
+            true if accepts_service && words.skip(&host_name(SERVICE)) => Some(SERVICE),
             true => Some(words.node(nodes)?),
             false => None,
         };

@@ -5,20 +5,23 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use uo2cb_fast_clock::unix_now;
-use uo2cb_protocol::{Fault, FaultKind};
+use uo2cb_protocol::{Fault, FaultKind, Time};
 
-use crate::rpc::{FENCE_ACTION, InjectedFault, ScheduledFault, hold_time, is_delegated};
+use crate::rpc::{
+    FENCE_ACTION, FIRST_MANUAL_FAULT, Hit, InjectedFault, ScheduledFault, hold_time, is_delegated,
+};
 
 #[derive(Debug, PartialEq)]
 pub(super) enum Step {
-    Inject(Fault),
-    Heal(Fault),
+    /// The values are the fault and its number.
+    Inject(Fault, usize),
+    Heal(Fault, usize),
     Boot(u8),
 }
 
 #[derive(Default)]
 pub(super) struct FaultSchedule {
-    /// The delay before a node that is down is restarted. With `None`, nodes stay down.
+    /// The delay before a node that is down is restarted. With `None`, only the end of a fault boots its node.
     reboot_delay: Option<Duration>,
     /// The faults that have not started yet, each with its start time.
     pending: Vec<(Instant, ScheduledFault)>,
@@ -27,6 +30,8 @@ pub(super) struct FaultSchedule {
     /// The earliest restart time of each node that is down.
     reboot_times: BTreeMap<u8, Instant>,
     injected: Vec<InjectedFault>,
+    /// The faults in `injected`, by number.
+    started: BTreeMap<usize, ScheduledFault>,
     /// The numbers of the injected faults that have had no effect yet.
     ineffective: BTreeSet<usize>,
 }
@@ -67,7 +72,7 @@ impl FaultSchedule {
                 self.reboot_times.insert(node, now);
             }
         }
-        Some(Step::Heal(fault))
+        Some(Step::Heal(fault, number))
     }
 
     fn next_injection(&mut self, now: Instant, down: &BTreeSet<u8>) -> Option<Step> {
@@ -78,6 +83,7 @@ impl FaultSchedule {
                 number > 0 && needs_running_node(&scheduled.fault) && is_down(&scheduled.fault, down);
             if number > 0 {
                 let time = unix_now(None).into();
+                self.started.insert(number, scheduled.clone());
                 self.injected.push(InjectedFault {
                     number,
                     time,
@@ -95,20 +101,22 @@ impl FaultSchedule {
             self.ineffective.insert(number);
             self.active.push((now + scheduled.duration, scheduled));
             self.mark_effective(down);
-            return Some(Step::Inject(fault));
+            return Some(Step::Inject(fault, number));
         }
         None
     }
 
     fn next_boot(&mut self, now: Instant, down: &BTreeSet<u8>) -> Option<Step> {
-        let delay = self.reboot_delay?;
-        // A delayed fence reports success as soon as its node is down, so it must not hit the next boot.
-        self.pending.retain(|(_, ScheduledFault { fault, .. })| fault.by.is_none() || !is_down(fault, down));
-
         self.reboot_times.retain(|node, _| down.contains(node));
-        for node in down {
-            self.reboot_times.entry(*node).or_insert(now + delay);
+        if let Some(delay) = self.reboot_delay {
+            // A delayed fence reports success as soon as its node is down, so it must not hit the next boot.
+            self.pending
+                .retain(|(_, ScheduledFault { fault, .. })| fault.by.is_none() || !is_down(fault, down));
+            for node in down {
+                self.reboot_times.entry(*node).or_insert(now + delay);
+            }
         }
+
         let (&node, _) =
             self.reboot_times.iter().find(|(node, at)| **at <= now && !self.keeps_down(**node))?;
         self.reboot_times.remove(&node);
@@ -118,7 +126,7 @@ impl FaultSchedule {
     /// Marks the active faults whose nodes are running. A network fault has no effect until then.
     fn mark_effective(&mut self, down: &BTreeSet<u8>) {
         for (_, ScheduledFault { number, fault, .. }) in &self.active {
-            let has_effect = || !is_delegated(fault) && !fault.is_of_fence_device() && !is_down(fault, down);
+            let has_effect = || has_effect_at_once(fault) && !is_down(fault, down);
             if self.ineffective.contains(number) && has_effect() {
                 self.ineffective.remove(number);
                 for injected in self.injected.iter_mut().filter(|injected| injected.number == *number) {
@@ -132,38 +140,93 @@ impl FaultSchedule {
     pub(super) fn use_fence_device(&mut self) -> Option<Fault> {
         let (_, scheduled) =
             self.active.iter().find(|(_, scheduled)| scheduled.fault.is_of_fence_device())?;
-        let injected = self.injected.iter_mut().find(|injected| injected.number == scheduled.number)?;
-        injected.effective = true;
-        self.ineffective.remove(&scheduled.number);
-        Some(scheduled.fault.clone())
+        let ScheduledFault { number, fault, .. } = scheduled.clone();
+        self.record_effect(number);
+        Some(fault)
+    }
+
+    fn injected_mut(&mut self, number: usize) -> Option<&mut InjectedFault> {
+        self.injected.iter_mut().rfind(|injected| injected.number == number)
+    }
+
+    pub(super) fn record_effect(&mut self, number: usize) {
+        self.ineffective.remove(&number);
+        if let Some(injected) = self.injected_mut(number) {
+            injected.effective = true;
+        }
+    }
+
+    /// Whether a fault has started, but has had no effect.
+    pub(super) fn is_ineffective(&self, number: usize) -> bool {
+        self.ineffective.contains(&number)
+    }
+
+    /// Removes a fault that has had no effect.
+    pub(super) fn forget(&mut self, number: usize) {
+        self.active.retain(|(_, scheduled)| scheduled.number != number);
+        self.injected.retain(|injected| injected.number != number);
+    }
+
+    pub(super) fn started(&self, number: usize) -> Option<&ScheduledFault> {
+        self.started.get(&number)
+    }
+
+    fn hits(&self, number: usize) -> &[Hit] {
+        self.injected
+            .iter()
+            .rfind(|injected| injected.number == number)
+            .map_or(&[], |injected| &injected.hits)
+    }
+
+    pub(super) fn has_hit(&self, number: usize, node: u8) -> bool {
+        self.hits(number).iter().any(|hit| hit.node == node)
+    }
+
+    /// Returns false if the fault has hit that node before.
+    pub(super) fn record_hit(&mut self, number: usize, node: u8, time: Time, ended: Option<Time>) -> bool {
+        let is_first = !self.has_hit(number, node);
+        if let Some(injected) = self.injected_mut(number).filter(|_| is_first) {
+            injected.hits.push(Hit { node, time, ended });
+        }
+        is_first
+    }
+
+    pub(super) fn record_end_of_hit(&mut self, number: usize, node: u8, time: Time) {
+        let hits = self.injected_mut(number).into_iter().flat_map(|injected| &mut injected.hits);
+        for hit in hits.filter(|hit| hit.node == node) {
+            hit.ended = Some(time);
+        }
+    }
+
+    /// The faults of `lab fault` that have not taken effect, including those that have yet to start.
+    pub(super) fn unused_manual_faults(&self) -> impl Iterator<Item = &Fault> {
+        let unused = self.injected.iter().filter(|injected| !injected.effective && injected.hits.is_empty());
+        let started = unused.filter_map(|injected| self.started(injected.number));
+        let all = started.chain(self.pending.iter().map(|(_, scheduled)| scheduled));
+        all.filter(|scheduled| scheduled.number >= FIRST_MANUAL_FAULT).map(|scheduled| &scheduled.fault)
+    }
+
+    /// Ends the faults of `lab fault` that keep a node down. Call this before the node is booted by hand.
+    pub(super) fn end_outages(&mut self, node: u8) {
+        self.active.retain(|(_, scheduled)| {
+            scheduled.number < FIRST_MANUAL_FAULT || downed_node(&scheduled.fault) != Some(node)
+        });
     }
 
     pub(super) fn has_fault_at_fence(&self, is_after: bool) -> bool {
         self.active_faults().any(|fault| is_at_fence(fault, is_after))
     }
 
-    /// Records that a fence request of the node `by` meets a fault, and returns that fault's number and hold time.
-    pub(super) fn hit_fence(&mut self, by: u8, is_after: bool) -> Option<(usize, Duration)> {
-        for (_, ScheduledFault { number, fault, .. }) in &self.active {
-            if !is_at_fence(fault, is_after) || fault.target.node.is_some_and(|node| node != by) {
-                continue;
-            }
-            let hits = &mut self.injected.iter_mut().find(|injected| injected.number == *number)?.hits;
-            let has_hit_node = hits.iter().any(|(node, _)| *node == by);
-            let is_spent = match fault.call.as_ref().and_then(|call| call.once) {
-                Some(true) => !hits.is_empty(),
-                _ => has_hit_node && fault.kind != FaultKind::SlowCall,
+    /// Returns the number and the hold time of the fault that a fence request of the node `by` meets.
+    pub(super) fn fault_at_fence(&self, by: u8, is_after: bool) -> Option<(usize, Duration)> {
+        let meets = |ScheduledFault { number, fault, .. }: &&ScheduledFault| {
+            let is_spent = || match fault.call.as_ref().and_then(|call| call.once) {
+                Some(true) => !self.hits(*number).is_empty(),
+                _ => self.has_hit(*number, by) && fault.kind != FaultKind::SlowCall,
             };
-            if is_spent {
-                continue;
-            }
-
-            if !has_hit_node {
-                hits.push((by, unix_now(None).into()));
-            }
-            return Some((*number, hold_time(fault)));
-        }
-        None
+            is_at_fence(fault, is_after) && fault.target.node.is_none_or(|node| node == by) && !is_spent()
+        };
+        self.active().find(meets).map(|scheduled| (scheduled.number, hold_time(&scheduled.fault)))
     }
 
     pub(super) fn end_faults(&mut self, now: Instant, is_selected: impl Fn(&ScheduledFault) -> bool) {
@@ -179,7 +242,7 @@ impl FaultSchedule {
     pub(super) fn due(&self, now: Instant, down: &BTreeSet<u8>) -> Option<Duration> {
         let heals = self.active.iter().filter(|(_, scheduled)| can_heal(&scheduled.fault, down));
         let faults = self.pending.iter().chain(heals).map(|(at, _)| *at);
-        let may_boot = |node| self.reboot_delay.is_some() && !self.keeps_down(node);
+        let may_boot = |node| !self.keeps_down(node);
         let boots = self.reboot_times.iter().filter(|(node, _)| may_boot(**node));
         faults.chain(boots.map(|(_, at)| *at)).min().map(|at| at.saturating_duration_since(now))
     }
@@ -224,6 +287,13 @@ impl<'a> FaultSet<'a> {
         let rest = &self.0[self.0.partition_point(|other| other.number < fault.number)..];
         rest.iter().take_while(|other| other.number == fault.number).any(|other| *other == fault)
     }
+}
+
+/// Whether a fault needs nothing but running nodes to take effect.
+fn has_effect_at_once(fault: &Fault) -> bool {
+    let is_on_stack =
+        matches!(fault.kind, FaultKind::KillStack | FaultKind::TermStack | FaultKind::HangStack);
+    !(is_on_stack || fault.call.is_some() || fault.is_of_fence_device() || is_delegated(fault))
 }
 
 fn is_at_fence(fault: &Fault, is_after: bool) -> bool {
@@ -273,14 +343,11 @@ mod tests {
         schedule.add(start, vec![scheduled]);
 
         assert_eq!(schedule.due(at(2), &up), Some(Duration::ZERO), "the injection");
-        assert_eq!(schedule.next(at(2), &up), Some(Step::Inject(kill.clone())));
+        assert_eq!(schedule.next(at(2), &up), Some(Step::Inject(kill.clone(), 1)));
 
         assert_eq!(schedule.due(at(4), &up), None, "the supervisor must not spin while the node exits");
         assert_eq!(schedule.due(at(4), &down), Some(Duration::ZERO), "the heal");
-        assert_eq!(schedule.next(at(4), &down), Some(Step::Heal(kill)));
-        assert_eq!(schedule.due(at(5), &down), None, "nodes are not rebooted");
-
-        schedule.set_reboot_delay(Some(second));
+        assert_eq!(schedule.next(at(4), &down), Some(Step::Heal(kill, 1)));
         assert_eq!(schedule.due(at(5), &down), Some(Duration::ZERO), "the reboot");
         assert_eq!(schedule.next(at(5), &down), Some(Step::Boot(2)));
         assert_eq!(schedule.due(at(6), &up), None);
@@ -300,7 +367,10 @@ mod tests {
             vec![scheduled(1, FaultKind::Pause), scheduled(2, FaultKind::KillStack), partition.clone()],
         );
 
-        assert_eq!(schedule.next(start, &BTreeSet::from([2])), Some(Step::Inject(partition.fault.clone())));
+        assert_eq!(
+            schedule.next(start, &BTreeSet::from([2])),
+            Some(Step::Inject(partition.fault.clone(), 3))
+        );
         let skipped: Vec<_> = schedule.injected().iter().map(|fault| fault.skipped).collect();
         assert_eq!((skipped, schedule.scheduled().count()), (vec![true, true, false], 0));
 
@@ -329,15 +399,15 @@ mod tests {
         assert_eq!(schedule.due(start, &down), Some(Duration::from_millis(10)));
 
         schedule.set_reboot_delay(Some(Duration::from_millis(40)));
-        assert_eq!(schedule.next(at(10), &up), Some(Step::Inject(kill.fault.clone())));
-        assert_eq!(schedule.next(at(60), &up), Some(Step::Inject(stop.fault.clone())));
+        assert_eq!(schedule.next(at(10), &up), Some(Step::Inject(kill.fault.clone(), 1)));
+        assert_eq!(schedule.next(at(60), &up), Some(Step::Inject(stop.fault.clone(), 2)));
 
         assert_eq!(schedule.next(at(110), &up), None, "the node has not exited yet");
-        assert_eq!(schedule.next(at(115), &down), Some(Step::Heal(kill.fault)));
+        assert_eq!(schedule.next(at(115), &down), Some(Step::Heal(kill.fault, 1)));
         assert_eq!(schedule.next(at(200), &down), None, "the other fault is still active");
         assert_eq!(schedule.due(at(200), &down), Some(Duration::from_millis(60)));
 
-        assert_eq!(schedule.next(at(260), &down), Some(Step::Heal(stop.fault)));
+        assert_eq!(schedule.next(at(260), &down), Some(Step::Heal(stop.fault, 2)));
         assert_eq!(schedule.next(at(260), &down), Some(Step::Boot(2)));
         assert!(schedule.injected().iter().all(|injected| injected.healed));
 
@@ -361,9 +431,9 @@ mod tests {
                 vec![ScheduledFault { number: 1, fault: fault.clone(), at: Duration::ZERO, duration }],
             );
 
-            assert_eq!(schedule.next(now, &BTreeSet::new()), Some(Step::Inject(fault.clone())));
+            assert_eq!(schedule.next(now, &BTreeSet::new()), Some(Step::Inject(fault.clone(), 1)));
             assert_eq!(schedule.next(now, &BTreeSet::from([1])), None);
-            assert_eq!(schedule.next(now, &BTreeSet::from([2])), ends.then_some(Step::Heal(fault)));
+            assert_eq!(schedule.next(now, &BTreeSet::from([2])), ends.then_some(Step::Heal(fault, 1)));
         }
     }
 
@@ -383,7 +453,10 @@ mod tests {
             );
 
             assert_eq!(schedule.next(now, &BTreeSet::from([rebooted])), Some(Step::Boot(rebooted)));
-            assert_eq!(schedule.next(now + at, &BTreeSet::new()), is_killed.then_some(Step::Inject(fault)));
+            assert_eq!(
+                schedule.next(now + at, &BTreeSet::new()),
+                is_killed.then_some(Step::Inject(fault, 0))
+            );
         }
     }
 }

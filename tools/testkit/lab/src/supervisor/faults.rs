@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use uo2cb_lan::{GATEWAY, Impairment};
-use uo2cb_protocol::{Fault, FaultKind, FaultTarget, LabNodeState, SERVICE, make};
+use uo2cb_protocol::{Fault, FaultKind, FaultTarget, LabNodeState, make};
 
 use super::active_faults::Links;
 use super::fault_schedule::Step;
@@ -11,7 +11,7 @@ use super::network::{is_between_nodes, is_impaired};
 use super::node::Incarnation;
 use super::outages::{Outage, silence_limit};
 use super::{Supervisor, find_node};
-use crate::rpc::{self, LabAnswer, LinkChange};
+use crate::rpc::{self, FIRST_MANUAL_FAULT, LabAnswer, LinkChange, ScheduledFault};
 
 const TOTAL_LOSS_PPM: u32 = 1_000_000;
 const UNCERTAIN_OUTCOME: &str = "whether this outage fences a node depends on TCP and ARP timers that vary in real \
@@ -26,8 +26,8 @@ impl Supervisor {
             };
             self.journal.record_schedule(&self.schedule);
             match step {
-                Step::Inject(fault) => self.inject_scheduled(fault),
-                Step::Heal(fault) => self.heal_scheduled(&fault),
+                Step::Inject(fault, number) => self.inject_scheduled(fault, number),
+                Step::Heal(fault, number) => self.heal_scheduled(&fault, number),
                 Step::Boot(node) => {
                     if let Err(error) = self.start_node(node) {
                         self.journal.log_line(&error.message);
@@ -37,34 +37,45 @@ impl Supervisor {
         }
     }
 
-    fn inject_scheduled(&mut self, fault: Fault) {
+    fn inject_scheduled(&mut self, fault: Fault, number: usize) {
         let node = fault.target.node.and_then(|num| find_node(&mut self.nodes, num).ok());
         let incarnation = node.as_ref().map_or((0, 0), |node| node.incarnation());
         match (&fault.kind, node) {
             (FaultKind::Kill, Some(node)) if node.is_down() => return,
             (FaultKind::Kill, Some(_)) => return self.kill(incarnation, fault.by),
             (FaultKind::Pause, Some(node)) => node.pause(),
+            // A check unmounts the node's volumes first, and then requests the stop.
+            (FaultKind::Stop, Some(node)) if number >= FIRST_MANUAL_FAULT || node.is_service() => {
+                self.stop_node(incarnation.0);
+            }
+            (FaultKind::KillStack | FaultKind::TermStack | FaultKind::HangStack, Some(_)) => {
+                if self.signal_stack(incarnation.0, &fault.kind) {
+                    self.schedule.record_effect(number);
+                    self.journal.record_schedule(&self.schedule);
+                }
+            }
+            (FaultKind::Clock, Some(_)) => self.set_clock(incarnation.0, fault.seconds.unwrap_or_default()),
             _ if fault.is_of_network() => self.update_switch(),
             _ => {}
         }
 
-        // The journal records the faults of a check's schedule separately, once they have an effect.
-        if !self.schedule.active().any(|active| active.number > 0 && active.fault == fault) {
+        // The journal records the faults with a number separately, once they have an effect.
+        if number == 0 {
             self.journal.record_fault(fault, incarnation);
         }
     }
 
     /// Heals a scheduled fault whose duration is over. If another fault of the same kind is still active on
     /// the target, that fault stays in effect.
-    fn heal_scheduled(&mut self, fault: &Fault) {
+    fn heal_scheduled(&mut self, fault: &Fault, number: usize) {
         let is_same = |other: &Fault| (&other.kind, &other.target) == (&fault.kind, &fault.target);
-        if fault.is_of_network() {
-            self.update_switch();
-        } else if fault.kind == FaultKind::Pause && !self.schedule.active_faults().any(is_same) {
-            let node = fault.target.node.and_then(|num| find_node(&mut self.nodes, num).ok());
-            if let Some(node) = node {
-                node.resume();
-            }
+        let node = fault.target.node.filter(|_| !self.schedule.active_faults().any(is_same));
+        match (&fault.kind, node) {
+            _ if fault.is_of_network() => self.update_switch(),
+            _ if fault.call.is_some() => self.end_action_fault(number),
+            (FaultKind::Pause, Some(num)) => self.resume_node(num),
+            (FaultKind::Clock, Some(num)) => self.set_clock(num, 0),
+            _ => {}
         }
     }
 
@@ -79,7 +90,7 @@ impl Supervisor {
     }
 
     fn ports(&self) -> Vec<u8> {
-        (GATEWAY..=self.nodes.len() as u8).chain(self.service.as_ref().map(|_| SERVICE)).collect()
+        [GATEWAY].into_iter().chain(self.nodes.iter().map(|node| node.num)).collect()
     }
 
     /// Logs the faults that are no longer in effect as healed.
@@ -128,11 +139,32 @@ impl Supervisor {
         self.journal.record_fault(make!(Fault { kind: FaultKind::Kill, by, target }), incarnation);
     }
 
+    /// Starts a clean shutdown of a node.
+    pub(super) fn stop_node(&mut self, num: u8) {
+        self.refresh_call_faults(num);
+        let Ok(node) = find_node(&mut self.nodes, num) else { return };
+        // A stack may exit with an error after SIGTERM.
+        if let Some(observer) = &self.observer {
+            observer.record_kill(None, num, node.booted);
+        }
+        node.start_shutdown();
+    }
+
     pub(super) fn change_links(
         &mut self,
         change: LinkChange,
         targets: Vec<FaultTarget>,
     ) -> Result<LabAnswer, String> {
+        let heals_all = matches!(change, LinkChange::Heal) && targets == [FaultTarget::default()];
+        let is_manual_at_action =
+            |step: &ScheduledFault| step.number >= FIRST_MANUAL_FAULT && step.fault.call.is_some();
+        if heals_all && self.schedule.active().any(is_manual_at_action) {
+            self.schedule.end_faults(self.now(), is_manual_at_action);
+            if self.network.switch().is_none() {
+                return Ok(LabAnswer::Done("healed".into()));
+            }
+        }
+
         let mut links = Links::new();
         for target in &targets {
             links.extend(self.resolve_links(target)?);
@@ -245,11 +277,7 @@ impl Supervisor {
     /// Fails if `target` names an unknown node.
     fn resolve_links(&mut self, target: &FaultTarget) -> Result<Links, String> {
         for num in [target.node, target.other].into_iter().flatten() {
-            if num != SERVICE {
-                find_node(&mut self.nodes, num)?;
-            } else if self.service.is_none() {
-                return Err("the lab has no service; start it with --service".into());
-            }
+            find_node(&mut self.nodes, num)?;
         }
         Ok(rpc::selected_links(target, self.ports()))
     }

@@ -1,13 +1,16 @@
-//! Holds a fence request before or after it takes effect, for the stack check's faults at actions.
+//! Holds a fence request before or after it takes effect, for the faults at actions.
 
 use std::os::unix::net::UnixStream;
 use std::time::{Duration, Instant};
 
 use serde_json::Value;
+use uo2cb_fast_clock::unix_now;
 use uo2cb_process::daemonize::is_peer_closed;
 use uo2cb_process::json_server::reply;
 
 use super::Supervisor;
+use super::action_faults::Hit;
+use super::node::Node;
 use crate::rpc::NodeAction;
 
 pub(super) struct HeldFence {
@@ -35,11 +38,19 @@ impl Supervisor {
         }
 
         // A node's own reset is not an action, because nothing can come between it and its effect.
-        let by = self.fencing_node(NodeAction::Kill, &client).filter(|by| *by != victim);
-        let Some((fault_number, time)) = by.and_then(|by| self.schedule.hit_fence(by, is_after)) else {
+        let by = self.fencing_node(NodeAction::Kill, victim, &client).filter(|by| *by != victim);
+        let Some(by) = self.nodes.iter().find(|node| Some(node.num) == by).map(Node::incarnation) else {
             return Some(client);
         };
-        self.held_fences.push(HeldFence { fault_number, until: Instant::now() + time, client, stage });
+        let Some((number, time)) = self.schedule.fault_at_fence(by.0, is_after) else { return Some(client) };
+
+        self.held_fences.push(HeldFence {
+            fault_number: number,
+            until: Instant::now() + time,
+            client,
+            stage,
+        });
+        self.handle_hit(Hit { number, incarnation: by, time: unix_now(None).into(), keep_rule: None });
         None
     }
 

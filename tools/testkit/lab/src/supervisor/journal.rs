@@ -11,7 +11,7 @@ use uo2cb_protocol::{Fault, FaultKind, FaultTarget, Time, Violation, host_name, 
 
 use super::fault_schedule::{FaultSchedule, FaultSet};
 use super::node::Incarnation;
-use crate::rpc::ScheduledFault;
+use crate::rpc::{FIRST_MANUAL_FAULT, ScheduledFault};
 use crate::state_dir::LabDir;
 
 pub(super) struct Journal {
@@ -113,17 +113,29 @@ impl Journal {
                 self.failed_fences.clear();
             }
             let time = if scheduled.duration.is_zero() { started } else { self.now() };
-            let healed = Some(self.format_fault(&scheduled.fault));
-            self.write_at(time, FaultLine { healed, ..scheduled_entry(&scheduled) });
+            self.record_end(&scheduled, time);
         }
 
         for scheduled in started {
-            let text = self.format_fault(&scheduled.fault);
             let time = self.now();
-            self.log_line(&text);
-            self.write_at(time, FaultLine { fault: Some(text), ..scheduled_entry(scheduled) });
+            self.record_start(scheduled, time);
             self.scheduled.push((scheduled.clone(), time));
         }
+    }
+
+    /// Records that a scheduled fault has taken effect.
+    pub(super) fn record_start(&mut self, step: &ScheduledFault, time: Time) {
+        let text = self.format_fault(&step.fault);
+        self.log_line(&text);
+        self.write_at(time, FaultLine { fault: Some(text), ..scheduled_entry(step) });
+    }
+
+    /// Records the end of a fault from [`record_start`](Self::record_start).
+    pub(super) fn record_end(&mut self, step: &ScheduledFault, time: Time) {
+        self.write_at(
+            time,
+            FaultLine { healed: Some(self.format_fault(&step.fault)), ..scheduled_entry(step) },
+        );
     }
 
     /// Records a fault, unless [`record_schedule`](Self::record_schedule) has recorded an identical one.
@@ -198,7 +210,8 @@ impl Journal {
 }
 
 fn scheduled_entry(scheduled: &ScheduledFault) -> FaultLine {
-    make!(FaultLine { details: Some(scheduled.fault.clone()), fault_number: Some(scheduled.number) })
+    let fault_number = Some(scheduled.number).filter(|number| *number < FIRST_MANUAL_FAULT);
+    make!(FaultLine { details: Some(scheduled.fault.clone()), fault_number })
 }
 
 #[cfg(test)]

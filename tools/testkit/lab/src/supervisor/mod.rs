@@ -3,6 +3,7 @@
 //! The supervisor serves the requests of the other lab commands. All inputs arrive as an [`Event`] in a
 //! single event loop, which blocks on nothing else.
 
+mod action_faults;
 mod active_faults;
 mod call_faults;
 mod fast_clock;
@@ -10,6 +11,7 @@ mod fault_schedule;
 mod faults;
 mod held_fences;
 mod journal;
+mod manual_faults;
 mod network;
 mod node;
 mod node_processes;
@@ -18,39 +20,43 @@ mod outages;
 mod process_node;
 mod reboot_watch;
 mod requests;
-mod service;
-mod stacks;
+mod service_manager;
+mod stack_exits;
+mod stack_faults;
 mod startup;
 mod subscriber;
 mod violation_text;
 mod vm_node;
 
 use std::collections::BTreeSet;
-use std::fs;
 use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
+use std::{fs, io};
 
 use crossbeam_channel::{Receiver, Sender};
 use uo2cb_fast_clock::{FastClock, now, unix_now};
 use uo2cb_process::json_server::{error, reply};
-use uo2cb_protocol::{LabNodeState, Violation, make};
+use uo2cb_protocol::{LabNodeState, SERVICE, Violation, host_name, make};
 use uo2cb_sandbox::fallback::Fallback;
 use uo2cb_sys::error::CommandError;
 use uo2cb_vm::Snapshot;
 
+use self::action_faults::{ActionFaults, Hit};
 use self::active_faults::ActiveFaults;
 use self::fast_clock::LabClock;
 use self::fault_schedule::FaultSchedule;
 use self::held_fences::HeldFence;
 use self::journal::Journal;
+use self::manual_faults::ManualFaults;
 use self::network::Network;
 use self::node::{Incarnation, Node, StateChange};
 use self::observer::{MAX_RECORDS, Observer};
 use self::outages::Outages;
 use self::process_node::ProcessNode;
-use self::service::Service;
+use self::service_manager::ServiceManager;
+use self::stack_exits::StackExits;
 use self::subscriber::Subscriber;
 use self::vm_node::VmNode;
 use super::boot_config::BootConfig;
@@ -62,6 +68,8 @@ use super::{etc_files, teardown};
 /// How long nodes may take to shut down cleanly. A node waits up to a few seconds for its disks, and a few
 /// more for its clients.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(15);
+/// How often a node that is shutting down is searched for remaining commands.
+const COMMAND_POLL_INTERVAL: Duration = Duration::from_millis(25);
 const DIR_POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 enum Event {
@@ -71,8 +79,15 @@ enum Event {
     KernelCrashed(Incarnation, String),
     /// A write to the log of this node has failed. The string gives the reason.
     LogFailed(u8, String),
-    /// The service has exited. The string describes that.
-    ServiceExited(String),
+    /// The shared sandbox of a host has been created, in the boot with this PID.
+    SandboxCreated(u8, u32, io::Result<()>),
+    /// A node has received the rule of a fault at an action, or has gone down.
+    RuleInstalled,
+    Hit(Hit),
+    /// The thread that watched such a rule has ended.
+    RuleRemoved,
+    /// A fault could not be injected. The string gives the reason.
+    FaultFailed(String),
     Violation(Violation),
     /// The observer's state has changed, so each [`Subscriber`] may need a new snapshot.
     Observed,
@@ -81,7 +96,7 @@ enum Event {
     Shutdown(String),
     /// The background work of [`Supervisor::run_while_serving`] has finished.
     WorkDone,
-    /// A scheduled fault has become due on the fast clock.
+    /// A scheduled fault has become due on the fast clock, or a stack has exited.
     Due,
 }
 
@@ -99,8 +114,13 @@ pub struct Supervisor {
     network_faults: ActiveFaults,
     /// Tracked only on the fast clock.
     outages: Outages,
+    /// The nodes, and then the service's host.
     nodes: Vec<Node>,
-    service: Option<Service>,
+    manager: ServiceManager,
+    /// Why the first sandbox that has failed could not be created.
+    sandbox_error: Option<io::Error>,
+    /// Why a stack's program could not be executed.
+    exec_error: Option<String>,
     events: Receiver<Event>,
     sender: Sender<Event>,
     /// The node actions in progress, each with its node and the client that waits for the reply.
@@ -116,7 +136,9 @@ pub struct Supervisor {
     /// The crashes of guest kernels, which `lab status` reports. Unused if there is an observer, which keeps
     /// its own list.
     crashes: Vec<Violation>,
-    stacks: stacks::Stacks,
+    stack_exits: StackExits,
+    action_faults: ActionFaults,
+    manual_faults: ManualFaults,
     unused_call_faults: call_faults::UnusedCallFaults,
     schedule: FaultSchedule,
     subscribers: Vec<Subscriber>,
@@ -139,13 +161,14 @@ impl Supervisor {
             }
         }
 
+        self.manager.launcher.output.flush();
         self.journal.log_line("lab stopped");
         // Reply again, because a log write may have failed during the shutdown.
         for client in &self.shutdown_clients {
             self.reply_to_shutdown(client);
         }
 
-        if !self.lab_dir.is_locked_by(std::io::stdin()) {
+        if !self.lab_dir.is_locked_by(io::stdin()) {
             // The directory was moved, and another lab may now be using its path. Skip the cleanup.
             return Ok(());
         }
@@ -171,8 +194,11 @@ impl Supervisor {
         let scheduled =
             if self.shutdown_started.is_none() { self.schedule.due(now, &self.nodes_down()) } else { None };
         let until_retry = self.subscribers.iter().find_map(Subscriber::next_timeout);
-        let timeouts = [until_kill, scheduled, until_check, until_retry, self.next_fence_release()];
-        let due = timeouts.into_iter().flatten().min();
+        let until_stop = self.nodes.iter().any(Node::is_awaiting_commands).then_some(COMMAND_POLL_INTERVAL);
+        let releases = [self.next_fence_release(), self.action_faults.next_release()];
+        let timeouts =
+            [until_kill, scheduled, until_check, until_retry, until_stop, self.manager.next_timeout()];
+        let due = timeouts.into_iter().chain(releases).flatten().min();
 
         if let Some(clock) = &self.clock {
             clock.set_idle(&self.nodes, scheduled.map(|time| now + time));
@@ -194,15 +220,15 @@ impl Supervisor {
                     }
                 }
             }
-            Ok(Event::LogFailed(num, why)) => self.journal.record_error(&format!("n{num}.log"), &why),
-            Ok(Event::ServiceExited(why)) => {
-                if self.shutdown_started.is_none() {
-                    self.journal.log_line(&why);
-                }
-                if let Some(service) = &mut self.service {
-                    service.exit = Some(why);
-                }
+            Ok(Event::LogFailed(num, why)) => self.journal.record_error(&(host_name(num) + ".log"), &why),
+            Ok(Event::SandboxCreated(host, boot, result)) => {
+                let error = self.manager.finish_sandbox(host, boot, result);
+                self.sandbox_error = self.sandbox_error.take().or(error);
             }
+            Ok(Event::RuleInstalled) => self.action_faults.installing -= 1,
+            Ok(Event::Hit(hit)) => self.handle_hit(hit),
+            Ok(Event::RuleRemoved) => self.action_faults.threads -= 1,
+            Ok(Event::FaultFailed(why)) => self.manager.error = self.manager.error.take().or(Some(why)),
             Ok(Event::Violation(violation)) => {
                 if self.observer.is_none() && self.crashes.len() < MAX_RECORDS {
                     self.crashes.push(violation.clone());
@@ -215,11 +241,16 @@ impl Supervisor {
         }
 
         self.release_fences();
+        self.nodes.iter_mut().for_each(Node::continue_shutdown);
         // The schedule may reboot a node that has just gone down. A pending kill would then wait for its next crash.
         self.reply_to_finished_actions();
         self.run_schedule();
+        self.supervise_action_faults();
+        self.resume_stacks();
+        self.supervise_units();
         self.log_healed_faults();
         self.reply_to_finished_actions();
+        self.reply_to_manual_faults();
         self.notify_subscribers();
 
         if self.shutdown_started.is_some_and(|since| since.elapsed() >= SHUTDOWN_TIMEOUT) {
@@ -228,8 +259,10 @@ impl Supervisor {
             }
         }
         // The service goes last, so that no stack sees it fail.
-        if let Some(service) = self.service.as_ref().filter(|_| self.have_nodes_shut_down()) {
-            service.kill();
+        if self.shutdown_started.is_some()
+            && self.nodes.iter().all(|node| node.is_down() || node.is_service())
+        {
+            self.nodes.iter_mut().for_each(Node::stop);
         }
     }
 
@@ -242,7 +275,7 @@ impl Supervisor {
         let has_rejected_edits = state == LabNodeState::Failed && node.is_applying_edits();
         node.set_state(state, why);
         let is = if node.is_down() { "is down:" } else { "is" };
-        self.journal.log_line(&format!("n{} {is} {}", incarnation.0, node.state));
+        self.journal.log_line(&format!("{} {is} {}", host_name(incarnation.0), node.state));
 
         if has_rejected_edits {
             let why = format!("cannot apply /etc/ocfs2/cluster.conf and /etc/default/o2cb: {}", node.reason);
@@ -260,7 +293,7 @@ impl Supervisor {
 
         self.journal.log_line(&format!("stopping the lab: {why}"));
         // If the directory was moved, another lab may now be using its path.
-        if self.lab_dir.is_locked_by(std::io::stdin()) {
+        if self.lab_dir.is_locked_by(io::stdin()) {
             let _ = self.lab_dir.set_stop_reason(why);
         }
 
@@ -268,7 +301,7 @@ impl Supervisor {
         if let Some(observer) = &self.observer {
             observer.close();
         }
-        for node in &mut self.nodes {
+        for node in self.nodes.iter_mut().filter(|node| !node.is_service()) {
             node.stop();
         }
     }
@@ -282,16 +315,12 @@ impl Supervisor {
     }
 
     fn has_shut_down(&self) -> bool {
-        self.have_nodes_shut_down() && self.service.as_ref().is_none_or(|service| service.exit.is_some())
-    }
-
-    /// Describes the exit of the service, unless the lab is stopping anyway.
-    fn service_exit(&self) -> Option<String> {
-        self.service.as_ref()?.exit.clone().filter(|_| self.shutdown_started.is_none())
-    }
-
-    fn have_nodes_shut_down(&self) -> bool {
         self.shutdown_started.is_some() && self.nodes.iter().all(Node::is_down)
+    }
+
+    /// The numbers of the nodes and of the service's host.
+    fn node_numbers(&self) -> Vec<u8> {
+        self.nodes.iter().map(|node| node.num).collect()
     }
 
     fn nodes_down(&self) -> BTreeSet<u8> {
@@ -300,6 +329,9 @@ impl Supervisor {
 
     /// Boots a node with the configuration in its /etc.
     fn start_node(&mut self, num: u8) -> Result<(), CommandError> {
+        if num == SERVICE {
+            return self.boot_node(num, BootConfig::default());
+        }
         self.boot_node(num, BootConfig::read(&self.lab_dir.node_path(num, "etc"), &self.layout, num))
     }
 
@@ -309,7 +341,7 @@ impl Supervisor {
         let node = find_node(nodes, num).map_err(CommandError::new)?;
         node.start(boot, |incarnation| {
             let events = sender.clone();
-            let observer = observer.clone();
+            let observer = observer.clone().filter(|_| num != SERVICE);
             let dir = lab_dir.clone();
             let on_change = Box::new(move |change| {
                 let (state, why) = match change {
@@ -373,9 +405,11 @@ impl Supervisor {
 }
 
 fn find_node(nodes: &mut [Node], num: u8) -> Result<&mut Node, String> {
-    let count = nodes.len();
-    let node = nodes.iter_mut().find(|node| node.num == num);
-    node.ok_or_else(|| unknown_node_message(&format!("n{num}"), count))
+    let count = nodes.iter().filter(|node| !node.is_service()).count();
+    nodes.iter_mut().find(|node| node.num == num).ok_or_else(|| match num {
+        SERVICE => "the lab has no service; start it with --service".into(),
+        _ => unknown_node_message(&format!("n{num}"), count),
+    })
 }
 
 fn kernel_crash_violation(num: u8, why: &str) -> Violation {

@@ -1,6 +1,7 @@
 //! The state of one lab node and the interface to its backend. This module knows nothing about the other
-//! nodes or the supervisor.
+//! nodes or the supervisor. The service's host is a node without a cluster.
 
+use std::collections::HashSet;
 use std::fmt::Display;
 use std::fs::{DirBuilder, File, Permissions};
 use std::io::{self, BufRead};
@@ -8,17 +9,22 @@ use std::net::SocketAddrV4;
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt, PermissionsExt};
 use std::os::unix::net::UnixStream;
 use std::path::Path;
+use std::time::{Duration, Instant};
 
 use rustix::process::{Pid, Signal};
 use uo2cb_fast_clock::unix_now;
 use uo2cb_process::daemonize::Report;
-use uo2cb_protocol::{LabNode, LabNodeState, Time, make};
+use uo2cb_protocol::{LabNode, LabNodeState, SERVICE, Time, host_name, make};
 use uo2cb_sys::error::CommandError;
 use uo2cb_sys::escape::escape_path;
+use uo2cb_sys::process_tree;
 
 use crate::boot_config::BootConfig;
 use crate::rpc::NodeEntry;
 use crate::state_dir::LabDir;
+
+/// How long a command may take to exit after SIGTERM.
+pub(super) const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Identifies one run of a node, from start to exit, by the node's number and its start count.
 pub(super) type Incarnation = (u8, u32);
@@ -31,6 +37,8 @@ pub(super) trait NodeBackend {
     /// Sends a signal to the node. SIGKILL kills the node like a power loss, and SIGTERM shuts it down
     /// cleanly. SIGSTOP pauses it until SIGCONT.
     fn signal(&mut self, signal: Signal);
+    /// The host processes that a clean shutdown sends SIGTERM, and waits for.
+    fn commands(&self) -> HashSet<Pid>;
     /// Whether the host process `pid` runs on this node.
     fn has_process(&self, pid: Pid) -> bool;
     /// Whether the client's connection was forwarded from inside this node's VM.
@@ -75,12 +83,21 @@ pub(super) struct Node {
     /// The configuration with which this incarnation has booted.
     pub(super) boot: BootConfig,
     backend: Option<Box<dyn NodeBackend>>,
-    /// Whether the node has been sent SIGTERM. A second SIGTERM would make it exit immediately and uncleanly.
-    stopping: bool,
+    shutdown: Shutdown,
+}
+
+/// How far the lab has gone in taking a node down.
+#[derive(Clone, Copy, PartialEq)]
+enum Shutdown {
+    NotRequested,
+    /// The node's commands have got SIGTERM, and may take until this time.
+    Commands(Instant),
+    /// The node itself has got a signal. A second SIGTERM would make it exit immediately and uncleanly.
+    Node,
 }
 
 pub(super) fn start_error(num: u8, error: &impl Display) -> CommandError {
-    CommandError::new(format!("cannot start n{num}: {error}"))
+    CommandError::new(format!("cannot start {}: {error}", host_name(num)))
 }
 
 /// Succeeds if the directory exists from an earlier incarnation.
@@ -122,7 +139,7 @@ impl Node {
             fenced_by: None,
             boot: BootConfig::default(),
             backend: None,
-            stopping: false,
+            shutdown: Shutdown::NotRequested,
         }
     }
 
@@ -138,9 +155,19 @@ impl Node {
         !matches!(self.state, LabNodeState::Starting | LabNodeState::Up | LabNodeState::Paused)
     }
 
+    pub(super) fn is_service(&self) -> bool {
+        self.num == SERVICE
+    }
+
+    /// Whether the node has booted, and is not being taken down.
+    pub(super) fn is_serving(&self) -> bool {
+        matches!(self.state, LabNodeState::Up | LabNodeState::Paused)
+            && self.shutdown == Shutdown::NotRequested
+    }
+
     /// Whether the node is still setting up a cluster from edited files, and has not been told to stop.
     pub(super) fn is_applying_edits(&self) -> bool {
-        self.state == LabNodeState::Starting && self.boot.is_edited && !self.stopping
+        self.state == LabNodeState::Starting && self.boot.is_edited && self.shutdown == Shutdown::NotRequested
     }
 
     /// The error for a node that has booted without its cluster because of a bad file.
@@ -158,11 +185,11 @@ impl Node {
     }
 
     pub(super) fn running(&mut self) -> Result<&mut Self, String> {
-        let num = self.num;
+        let name = host_name(self.num);
         match &self.state {
-            LabNodeState::Failed => Err(format!("n{num} is not running (it failed)")),
-            LabNodeState::Fenced => Err(format!("n{num} is not running (it was fenced): {}", self.reason)),
-            state if self.is_down() => Err(format!("n{num} is not running (it was {state})")),
+            LabNodeState::Failed => Err(format!("{name} is not running (it failed)")),
+            LabNodeState::Fenced => Err(format!("{name} is not running (it was fenced): {}", self.reason)),
+            state if self.is_down() => Err(format!("{name} is not running (it was {state})")),
             _ => Ok(self),
         }
     }
@@ -179,7 +206,7 @@ impl Node {
         self.state = LabNodeState::Starting;
         self.reason = String::new();
         self.backend = Some(backend);
-        self.stopping = false;
+        self.shutdown = Shutdown::NotRequested;
         self.fenced_by = None;
         Ok(())
     }
@@ -203,12 +230,39 @@ impl Node {
     }
 
     pub(super) fn kill(&mut self) {
+        self.shutdown = Shutdown::Node;
         self.signal(Signal::KILL);
     }
 
+    fn commands(&self) -> HashSet<Pid> {
+        self.backend.as_ref().map(|backend| backend.commands()).unwrap_or_default()
+    }
+
+    /// Sends SIGTERM to the node's commands. [`continue_shutdown`](Self::continue_shutdown) then stops the node.
+    pub(super) fn start_shutdown(&mut self) {
+        if self.shutdown == Shutdown::NotRequested {
+            self.shutdown = Shutdown::Commands(Instant::now() + SHUTDOWN_TIMEOUT);
+            process_tree::signal(self.commands(), Signal::TERM);
+        }
+        self.resume();
+    }
+
+    pub(super) fn is_awaiting_commands(&self) -> bool {
+        matches!(self.shutdown, Shutdown::Commands(_)) && !self.is_down()
+    }
+
+    /// Stops the node once its commands have exited, or their time is up.
+    pub(super) fn continue_shutdown(&mut self) {
+        if let (Shutdown::Commands(deadline), false) = (self.shutdown, self.is_down()) {
+            if Instant::now() >= deadline || self.commands().is_empty() {
+                self.stop();
+            }
+        }
+    }
+
     pub(super) fn stop(&mut self) {
-        if !self.stopping {
-            self.stopping = true;
+        if self.shutdown != Shutdown::Node {
+            self.shutdown = Shutdown::Node;
             self.signal(Signal::TERM);
         }
         self.resume();

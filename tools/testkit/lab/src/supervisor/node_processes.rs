@@ -2,9 +2,9 @@
 //! the node, as on a real host.
 
 use std::collections::HashSet;
-use std::io;
 use std::os::unix::net::UnixStream;
 use std::time::Duration;
+use std::{fs, io};
 
 use rustix::process::{Pid, Signal};
 use uo2cb_control::peer_pid;
@@ -83,6 +83,22 @@ impl NodeProcesses {
 
     pub(super) fn resume(&mut self) {
         self.stopped.clear();
+    }
+
+    /// The running processes of the user, without those that maintain the sandboxes. Those are forks of a `lab run`
+    /// that have executed no program.
+    pub(super) fn commands(&self) -> HashSet<Pid> {
+        let program = |pid: Pid| fs::read_link(format!("/proc/{pid}/exe")).ok();
+        let waiting = self.all.iter().filter(|process| !process.plain);
+        let own_programs: HashSet<_> = waiting.map(|process| program(process.handle.pid())).collect();
+
+        let mut all = self.all_pids();
+        all.retain(|pid| {
+            let is_helper = procfs::is_fork_without_exec(*pid)
+                && program(*pid).is_none_or(|program| own_programs.contains(&Some(program)));
+            !is_helper && state_and_parent(format!("/proc/{pid}")).is_some_and(|(state, _)| state != 'Z')
+        });
+        all
     }
 
     /// Returns the PIDs of the user's commands and their descendants. Omits the `lab run` processes that only

@@ -273,7 +273,7 @@ impl Observer {
         });
     }
 
-    /// Records that `node` is being killed. If the node `by` requested the kill, also records a fence.
+    /// Records that `node` is being killed or stopped. If the node `by` requested the kill, also records a fence.
     pub(super) fn record_kill(&self, by: Option<u8>, node: u8, booted: Time) {
         let time = self.current_time();
         let mut state = self.state.lock();
@@ -295,15 +295,23 @@ impl Observer {
         self.state.lock().reboots.record_fence(node);
     }
 
-    /// Handles the exit of the stack on a node. The stack may have exited by itself or together with the
-    /// node. `process` is the node's PID.
-    pub(super) fn stack_exited(self: &Arc<Self>, node: u8, process: u32) {
-        let Some(num) = NodeNum::new(node.into()) else { return };
-        if self.with_state(|state, _| state.checker.is_in(num)) {
+    /// Handles the exit of the stack on a node, and returns whether the node was a member. The stack may have exited by
+    /// itself or together with the node. `process` is the node's PID. `deciding` is dropped once that is known.
+    pub(super) fn stack_exited(
+        self: &Arc<Self>,
+        node: u8,
+        process: u32,
+        deciding: impl Send + 'static,
+    ) -> bool {
+        let Some(num) = NodeNum::new(node.into()) else { return false };
+        let is_member = self.with_state(|state, _| state.checker.is_in(num));
+        if is_member {
             self.if_node_survives(node, process, move |observer| {
                 observer.update(|state, now| state.checker.handle(now, Event::StackEnded(num)));
+                drop(deciding);
             });
         }
+        is_member
     }
 
     /// Records that `node` cannot be observed. A run with such a gap must not pass, because a violation may
@@ -527,15 +535,15 @@ mod tests {
         });
 
         observer.record_kill(None, 1, observer.current_time());
-        observer.stack_exited(1, nodes[0].id());
-        observer.stack_exited(2, nodes[1].id());
+        observer.stack_exited(1, nodes[0].id(), ());
+        observer.stack_exited(2, nodes[1].id(), ());
 
         let violations = || observer.snapshot("R2").violations;
         uo2cb_test_support::poll::until("a violation is reported", || !violations().is_empty());
         let regions: Vec<_> = violations().into_iter().map(|violation| violation.region).collect();
         assert_eq!(regions, ["R2"], "only the stack exit on the surviving node is a violation");
 
-        observer.stack_exited(2, 1);
+        observer.stack_exited(2, 1, ());
         assert!(observer.snapshot("R2").observation_gaps.is_empty());
 
         for process in &mut nodes {

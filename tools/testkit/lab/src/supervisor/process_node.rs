@@ -1,5 +1,6 @@
 //! The node backend that runs a node as a daemon process on the host, isolated by namespaces.
 
+use std::collections::HashSet;
 use std::fs::File;
 use std::io::{self, BufReader};
 use std::os::fd::AsRawFd;
@@ -16,7 +17,7 @@ use uo2cb_node::daemon_config::DaemonConfig;
 use uo2cb_node::{Error, SELF_FENCE_STATUS, mountpoint};
 use uo2cb_process::daemonize::{Report, runnable_exe, spawn_node};
 use uo2cb_process::parent_death;
-use uo2cb_protocol::LabNodeState;
+use uo2cb_protocol::{LabNodeState, host_name};
 use uo2cb_sandbox::fallback::{Fallback, PrivateDir, SHADOW_DIR};
 use uo2cb_sandbox::namespaces;
 use uo2cb_sys::error::{CommandError, name_task_limit};
@@ -125,7 +126,7 @@ impl ProcessNode {
         // If the thread cannot be spawned, the early return drops `daemon`, which kills the process. Without
         // the thread, nothing would notice the daemon's exit.
         std::thread::Builder::new()
-            .name(format!("n{num}"))
+            .name(host_name(num))
             .spawn(monitor)
             .map_err(name_task_limit)
             .map_err(failed)?;
@@ -151,6 +152,10 @@ impl NodeBackend for ProcessNode {
         if signal == Signal::STOP {
             self.processes.pause();
         }
+    }
+
+    fn commands(&self) -> HashSet<Pid> {
+        self.processes.commands()
     }
 
     fn has_process(&self, pid: Pid) -> bool {

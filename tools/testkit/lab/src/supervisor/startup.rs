@@ -3,20 +3,23 @@
 use std::fs::{self, DirBuilder};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use crossbeam_channel::{TryRecvError, bounded, unbounded};
+use rustix::fs::{CWD, OFlags};
 use rustix::process::{DumpableBehavior, Resource, Rlimit, getrlimit, set_dumpable_behavior, setrlimit};
 use rustix::thread::UnshareFlags;
 use uo2cb_control::Client;
 use uo2cb_node::mountpoint;
 use uo2cb_process::daemonize::{self, Ready};
 use uo2cb_process::{json_server, parent_death, signals, spawn};
-use uo2cb_protocol::{LabNodeState, Violation};
+use uo2cb_protocol::{LabNodeState, SERVICE, Violation, host_name};
 use uo2cb_sandbox::fallback::{Fallback, try_mount_on};
 use uo2cb_sandbox::{Needs, namespaces};
 use uo2cb_sys::error::CommandError;
 use uo2cb_sys::escape::escape_path;
+use uo2cb_sys::statx;
 use uo2cb_vm as vm;
 use uo2cb_vm::{Booted, Hardware, Snapshot};
 
@@ -28,12 +31,13 @@ use super::network::Network;
 use super::node::Node;
 use super::observer::Observer;
 use super::outages::Outages;
-use super::service::Service;
+use super::service_manager::ServiceManager;
 use super::{Event, Supervisor, vm_node};
 use crate::client::query_status;
 use crate::config::{LabConfig, NetworkMode};
 use crate::disks::ReservedDisks;
 use crate::rpc::Accepted;
+use crate::stack_process::{Origin, StackLauncher};
 use crate::state_dir::LabDir;
 use crate::teardown;
 
@@ -85,7 +89,7 @@ impl Supervisor {
         teardown::remove_files(&lab_dir, lab_dir.files()?.as_ref(), teardown::Removal::Everything)?;
         lab_dir.write_description(created, &config.files(), None)?;
 
-        let mut supervisor = match Self::prepare(&lab_dir, created, config, disks) {
+        let mut supervisor = match Self::prepare(&lab_dir, created, config, disks, files) {
             Ok(supervisor) => supervisor,
             Err(error) => {
                 discard_lab(&lab_dir);
@@ -104,12 +108,14 @@ impl Supervisor {
         })
     }
 
-    /// Sets up the logs, the request socket, the network and the disks, without starting any node.
+    /// Sets up the logs, the request socket, the network and the disks, without starting any node. `file_limit`
+    /// is the limit for open files of the caller of `lab up`.
     fn prepare(
         lab_dir: &LabDir,
         created: bool,
         config: &LabConfig,
         disks: ReservedDisks,
+        file_limit: Rlimit,
     ) -> Result<Self, CommandError> {
         let failed = |error: std::io::Error| CommandError::at(lab_dir.path(), error);
         DirBuilder::new().mode(0o700).create(lab_dir.runtime_dir()).map_err(failed)?;
@@ -174,6 +180,18 @@ impl Supervisor {
             }
         }
 
+        // Only a lab with commands may keep its caller's file system busy.
+        let has_commands = config.service.is_some() || !config.stack.is_empty();
+        let dir = statx::open(CWD, if has_commands { "." } else { "/" }, OFlags::empty());
+        let dir =
+            dir.map_err(|errno| CommandError::new(format!("cannot open the current directory: {errno}")))?;
+        let launcher = StackLauncher {
+            lab: lab_dir.path().into(),
+            vm: config.is_vm(),
+            origin: Some(Arc::new(Origin { dir, file_limit })),
+            ..StackLauncher::default()
+        };
+
         Ok(Self {
             lab_dir: lab_dir.clone(),
             files: config.files(),
@@ -182,8 +200,10 @@ impl Supervisor {
             network,
             network_faults: ActiveFaults::default(),
             outages: Outages::default(),
-            nodes: (1..=config.nodes).map(Node::new).collect(),
-            service: None,
+            nodes: config.hosts().into_iter().map(Node::new).collect(),
+            manager: ServiceManager::new(launcher),
+            sandbox_error: None,
+            exec_error: None,
             events,
             sender,
             pending_actions: Vec::new(),
@@ -193,7 +213,9 @@ impl Supervisor {
             journal,
             observer,
             crashes: Vec::new(),
-            stacks: Default::default(),
+            stack_exits: Default::default(),
+            action_faults: Default::default(),
+            manual_faults: Default::default(),
             unused_call_faults: Default::default(),
             schedule: FaultSchedule::default(),
             subscribers: Vec::new(),
@@ -231,23 +253,14 @@ impl Supervisor {
             self.vm_snapshot = Some(snapshot);
         }
 
-        if let Some(script) = &config.service {
-            let events = self.sender.clone();
-            let on_exit = move |why| {
-                let _ = events.send(Event::ServiceExited(why));
-            };
-            self.service =
-                Some(Service::start(&self.lab_dir, &self.network, script, self.fallback.is_some(), on_exit)?);
-        }
-
-        for num in 1..=self.nodes.len() as u8 {
+        for num in self.node_numbers() {
             self.start_node(num)?;
         }
-
         while self.nodes.iter().any(|node| node.state == LabNodeState::Starting) {
             self.step(STARTUP_POLL_INTERVAL);
             self.check_startup()?;
         }
+        self.start_commands(config)?;
 
         // Verify that the supervisor can serve a request. It may have run out of file descriptors or threads.
         let lab_dir = self.lab_dir.clone();
@@ -257,6 +270,32 @@ impl Supervisor {
             connected.map_err(CommandError::from).and(status)
         })??;
         self.check_startup()
+    }
+
+    /// Creates all sandboxes, and then starts the stacks together. Any failure is fatal. A fence cannot be its cause,
+    /// because no stack is running yet.
+    fn start_commands(&mut self, config: &LabConfig) -> Result<(), CommandError> {
+        if let Some(script) = &config.service {
+            self.manager.add(SERVICE, vec!["sh".into(), "-c".into(), script.clone()]);
+        }
+        for num in (1..=config.nodes).filter(|_| !config.stack.is_empty()) {
+            self.manager.add(num, config.stack.clone());
+            self.stack_exits.add_stack();
+        }
+
+        self.supervise_units();
+        while !self.manager.has_sandboxes() {
+            self.step(STARTUP_POLL_INTERVAL);
+            self.check_startup()?;
+        }
+        if let Some(error) = &self.sandbox_error {
+            return Err(CommandError::new(error.to_string()));
+        }
+
+        if !config.defers_stack {
+            self.manager.start(None, None);
+        }
+        Ok(())
     }
 
     /// Boots one VM and takes the snapshot from which all nodes are cloned.
@@ -315,7 +354,7 @@ impl Supervisor {
                 state => format!("was {state} during startup"),
             };
             let log = escape_path(&self.lab_dir.node_path(num, "log"));
-            return Err(CommandError::new(format!("n{num} {outcome}: {why}; see {log}")));
+            return Err(CommandError::new(format!("{} {outcome}: {why}; see {log}", host_name(num))));
         }
         self.check_cancelled()
     }
@@ -331,7 +370,7 @@ impl Supervisor {
 
     fn ready_message(&self) -> String {
         let dir = escape_path(self.lab_dir.path());
-        let count = self.nodes.len();
+        let count = self.layout.cluster.members.len();
         let up = if count == 1 { "1 node is up".to_owned() } else { format!("{count} nodes are up") };
         if self.in_user_namespace || self.vm_snapshot.is_some() || self.fallback == Some(Fallback::Shadow) {
             format!("{up}; logs are in {dir}; to access a node's tree, use: uo2cb lab run NODE -- COMMAND\n")

@@ -1,16 +1,19 @@
 //! The node backend that runs a node as a VM. The guest runs an unmodified kernel and a uo2cb daemon. OCFS2
 //! in that kernel gets the cluster membership from the daemon.
 
+use std::collections::HashSet;
 use std::fs::{self, File};
 use std::io::{self, BufReader, Write};
 use std::os::fd::OwnedFd;
 use std::os::unix::net::{UnixDatagram, UnixListener, UnixStream};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use rustix::net::Shutdown;
 use rustix::process::{Pid, Signal};
+use uo2cb_control::peer_pid;
 use uo2cb_control::{FenceRecord, listen};
 use uo2cb_core::View;
 use uo2cb_node::FenceAction;
@@ -21,6 +24,8 @@ use uo2cb_process::spawn;
 use uo2cb_protocol::LabNodeState;
 use uo2cb_sys::error::CommandError;
 use uo2cb_sys::escape::escape_path;
+use uo2cb_sys::process_handle::ProcessHandle;
+use uo2cb_sys::process_tree;
 use uo2cb_sys::procfs::field;
 use uo2cb_vm as vm;
 use uo2cb_vm::{Control, Exit, Identity, KillScope, Snapshot, Task};
@@ -68,6 +73,8 @@ struct VmSession {
     daemon: OnceLock<Control>,
     /// The state and reason to report if the lab has killed the guest.
     kill_reason: Mutex<Option<(LabNodeState, &'static str)>>,
+    /// The `lab run` processes on the host.
+    clients: Mutex<Vec<ProcessHandle>>,
 }
 
 impl VmNode {
@@ -114,7 +121,8 @@ impl VmNode {
 
         let daemon = OnceLock::new();
         let kill_reason = Mutex::new(None);
-        let session = Arc::new(VmSession { vm, agent_socket, data, daemon, kill_reason });
+        let session =
+            Arc::new(VmSession { vm, agent_socket, data, daemon, kill_reason, clients: Mutex::default() });
         let vm_node = Self(session.clone());
 
         let records = lab_dir.node_path(num, "state");
@@ -162,6 +170,12 @@ impl NodeBackend for VmNode {
         }
     }
 
+    /// `lab run` forwards a signal to its command in the guest.
+    fn commands(&self) -> HashSet<Pid> {
+        let clients = self.0.clients.lock();
+        clients.iter().filter(|client| !client.has_exited(Duration::ZERO)).map(ProcessHandle::pid).collect()
+    }
+
     /// Always false, because guest processes are not visible on the host.
     fn has_process(&self, _: Pid) -> bool {
         false
@@ -171,7 +185,15 @@ impl NodeBackend for VmNode {
         self.0.vm.agent().has_forwarded(client)
     }
 
-    fn attach_process(&mut self, _: &UnixStream, _: bool) -> io::Result<NodeEntry> {
+    fn attach_process(&mut self, client: &UnixStream, _: bool) -> io::Result<NodeEntry> {
+        // The supervisor itself is the peer of a connection from a guest.
+        if let Some(pid) =
+            peer_pid(client).filter(|pid| *pid != std::process::id()).and_then(process_tree::to_pid)
+        {
+            let mut clients = self.0.clients.lock();
+            clients.retain(|client| !client.has_exited(Duration::ZERO));
+            clients.extend(ProcessHandle::open(pid)?);
+        }
         Ok(NodeEntry {
             vm_socket: Some(escape_path(&self.0.agent_socket)),
             data: Some(escape_path(&self.0.data.1)),

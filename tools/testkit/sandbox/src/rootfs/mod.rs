@@ -24,6 +24,7 @@ use rustix::fs::{CWD, OFlags};
 use rustix::io::Errno;
 use rustix::mount::{MountFlags, mount, mount_bind, mount_bind_recursive};
 use rustix::process::{Pid, fchdir};
+use uo2cb_protocol::SERVICE;
 use uo2cb_sys::mountinfo::Mounts;
 use uo2cb_sys::statx;
 
@@ -188,11 +189,14 @@ fn paths_to_share(sandbox: &Sandbox, named: &[PathBuf], disks: &[Disk]) -> Vec<P
 
 /// If the node is already running, binds its trees and directories into the new root.
 fn bind_mounted_trees(root: &Path, trees: &TreeSource) -> io::Result<()> {
-    let TreeSource::Mounted { config, sysfs, debugfs, runtime, .. } = trees else { return Ok(()) };
+    let TreeSource::Mounted { config, sysfs, debugfs, runtime, node, .. } = trees else { return Ok(()) };
 
     bind(runtime, &in_root(root, backup_mount(RUNTIME_DIR)), true)?;
     for (from, to) in [(config, CONFIG), (sysfs, SYSFS), (debugfs, DEBUGFS)] {
-        mount_bind_recursive(from, in_root(root, to)).map_err(with_path(from))?;
+        // The host of a lab's service has never loaded o2cb's modules.
+        if *node != SERVICE {
+            mount_bind_recursive(from, in_root(root, to)).map_err(with_path(from))?;
+        }
         bind(from, &in_root(root, backup_mount(to)), true)?;
     }
     Ok(())

@@ -18,7 +18,6 @@ use uo2cb_fast_clock::unix_now;
 use uo2cb_lab::LabDir;
 use uo2cb_lab::client::{Subscription, send_request, send_without_reply};
 use uo2cb_lab::rpc::{LabRequest, LabSnapshot, NodeAction};
-use uo2cb_lab::stack_output::OutputPipes;
 use uo2cb_lab::stack_process::{StackLauncher, StackProcess};
 use uo2cb_pacemaker::{Replay, Rule, Scenario, Violation};
 use uo2cb_protocol::make;
@@ -84,12 +83,9 @@ impl<'a> Driver<'a> {
             lab_dir: LabDir::open(lab)?,
             launcher: StackLauncher {
                 lab: lab.into(),
-                command: Vec::new(),
                 region: NO_REGION.into(),
-                vm: false,
                 shared_dirs,
-                seed: None,
-                output: OutputPipes::default(),
+                ..StackLauncher::default()
             },
             snapshot: LabSnapshot::default(),
             stacks: BTreeMap::new(),

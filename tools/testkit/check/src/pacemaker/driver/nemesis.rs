@@ -82,7 +82,7 @@ impl Driver<'_> {
                 let fault =
                     make!(uo2cb_protocol::Fault { kind: FaultKind::Kill, by: Some(number), target: links });
                 let reset = ScheduledFault { number: 0, fault, at: sbd.timeout, duration: Duration::ZERO };
-                self.send(LabRequest::Schedule { faults: vec![reset] })
+                self.send(LabRequest::Schedule { faults: vec![reset], min_holds_ms: Vec::new() })
             }
             Scenario::Partition | Scenario::PartitionedStart => {
                 self.choose_fence_delays()?;

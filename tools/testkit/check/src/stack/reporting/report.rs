@@ -148,7 +148,7 @@ impl Report {
             self.healthy_fence.get_or_insert_with(|| (dir.clone(), hint.clone(), 0)).2 += 1;
             self.hints.push(hint);
         }
-        if let Some((at, text)) = &outcome.fence_loop {
+        for (at, text) in outcome.fence_loop.iter().chain(&outcome.early_crashes) {
             self.loop_warnings += &format!("warning: {dir}: {text}\n");
             self.hints.push(hint(at, text.clone()));
         }

@@ -6,10 +6,11 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::os::unix::process::ExitStatusExt;
 use std::process::ExitStatus;
 use std::time::{Duration, Instant};
 
-use uo2cb_lab::rpc::LabSnapshot;
+use uo2cb_lab::rpc::{LabSnapshot, StackStatus};
 use uo2cb_process::plural;
 
 const MIN_EXITS: usize = 3;
@@ -22,8 +23,9 @@ pub(crate) struct Exits {
 }
 
 impl Exits {
-    pub(crate) fn add(&mut self, status: ExitStatus) {
-        *self = Self { count: self.count + 1, last: status };
+    /// Returns `None` if the stack has never exited by itself.
+    pub(crate) fn of(stack: &StackStatus) -> Option<Self> {
+        (stack.exits > 0).then(|| Self { count: stack.exits, last: ExitStatus::from_raw(stack.last_status) })
     }
 }
 
@@ -88,8 +90,6 @@ impl CrashLoops {
 
 #[cfg(test)]
 mod tests {
-    use std::os::unix::process::ExitStatusExt;
-
     use super::*;
 
     /// Simulates a lab of two nodes for 60 s, and returns the second in which a crash loop is detected.
@@ -121,10 +121,13 @@ mod tests {
 
     #[test]
     fn exits_are_described_with_the_last_status() {
-        let mut exits = Exits::default();
-        exits.add(ExitStatus::from_raw(7 << 8));
-        assert_eq!(exits.to_string(), "exited with status 7");
-        exits.add(ExitStatus::from_raw(libc::SIGSEGV));
-        assert_eq!(exits.to_string(), "exited 2 times, last with signal 11 (SIGSEGV)");
+        let exits =
+            |exits, last_status| Exits::of(&StackStatus { exits, last_status, ..StackStatus::default() });
+
+        assert_eq!(exits(1, 7 << 8).unwrap().to_string(), "exited with status 7");
+        assert_eq!(
+            exits(2, libc::SIGSEGV).unwrap().to_string(),
+            "exited 2 times, last with signal 11 (SIGSEGV)"
+        );
     }
 }

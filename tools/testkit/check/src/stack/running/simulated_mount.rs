@@ -54,8 +54,8 @@ struct Volume {
 }
 
 impl Volume {
-    /// Tells the supervisor, whose checker treats a mounted node as a writer. If that fails, the run ends anyway.
-    fn report(&self, status: Status) {
+    /// Tells the supervisor, whose checker treats a mounted node as a writer. Returns false if it refuses.
+    fn report(&self, status: Status) -> bool {
         let Self { node, process, .. } = *self;
         let request = LabRequest::Mount {
             node,
@@ -63,15 +63,16 @@ impl Volume {
             region: self.region.clone(),
             mounted: status == Status::Mounted,
         };
-        let _ = send_request(&self.lab_dir, request);
+        send_request(&self.lab_dir, request).is_ok()
     }
 
-    fn mount(&self) {
+    /// Returns whether the volume is mounted.
+    fn mount(&self) -> bool {
         let mut state = self.state.lock();
-        if state.status == Status::Mounting {
-            self.report(Status::Mounted);
+        if state.status == Status::Mounting && self.report(Status::Mounted) {
             state.status = Status::Mounted;
         }
+        state.status == Status::Mounted
     }
 
     /// The checker learns of the unmount before the stack can.
@@ -89,10 +90,9 @@ impl Volume {
     fn serve(&self, mut client: Client, slowness: &Slowness) -> Result<(), Failure> {
         let name = format!("n{}", self.node);
         let Line { holding, .. } = client.receive_line()?;
-        if !holding.is_some_and(|holding| holding.up.iter().any(|up| up.node.name == name)) {
+        if !holding.is_some_and(|holding| holding.up.iter().any(|up| up.node.name == name)) || !self.mount() {
             return Ok(());
         }
-        self.mount();
 
         client.disable_timeout()?;
         loop {

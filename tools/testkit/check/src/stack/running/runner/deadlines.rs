@@ -149,7 +149,7 @@ impl Runner<'_> {
 
     fn can_make_progress(&self) -> bool {
         let is_dead = |node: u8| self.outcome.killed_permanently && node == self.run.final_kill;
-        self.action_faults.next_release().is_none()
+        !self.is_holding()
             && self.nodes.keys().all(|node| self.snapshot.running.contains_key(node) || is_dead(*node))
     }
 

@@ -6,15 +6,14 @@ use std::time::{Duration, Instant};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use uo2cb_fast_clock::unix_now;
 use uo2cb_lab::client::{Subscription, send_request};
-use uo2cb_lab::rpc::{InjectedFault, LabRequest, LabSnapshot};
-use uo2cb_protocol::{StackRule, Violation, make};
+use uo2cb_lab::rpc::{InjectedFault, LabRequest, LabSnapshot, StackPhase};
+use uo2cb_protocol::{FaultKind, StackRule, Violation, make};
 use uo2cb_sys::error::CommandError;
 
-use super::action_faults::Hit;
 use super::{Abort, Runner};
+use crate::stack::running::crash_loop_detector::Exits;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
-const DISARM_POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// How long a run continues after a violation, so that the logs show its consequences.
 const POST_VIOLATION_TIME: Duration = Duration::from_secs(1);
 /// Replaces `POST_VIOLATION_TIME` for VM nodes, whose file systems need more time to react.
@@ -66,9 +65,9 @@ impl Runner<'_> {
     /// Lets each part do the work that is due.
     fn supervise(&mut self) -> Result<(), CommandError> {
         self.watch_joins();
-        self.supervise_action_faults()?;
+        self.end_extended_holds()?;
         self.supervise_timed_steps()?;
-        self.supervise_stacks()?;
+        self.ensure_consumers()?;
         self.supervise_reactions();
         self.supervise_mounts()?;
         self.record_slow_faults()?;
@@ -89,18 +88,16 @@ impl Runner<'_> {
         if let Some(why) = self.snapshot.service_exit.as_ref().or(self.snapshot.misnamed_node.as_ref()) {
             return Some(CommandError::new(why));
         }
-        self.injector.clock_error().map(CommandError::new)
+        let exec_error = self.snapshot.exec_error.as_ref().filter(|_| !self.outcome.started);
+        exec_error.or(self.snapshot.own_error.as_ref()).map(CommandError::new)
     }
 
     /// Sleeps until a part has work to do, or until `deadline`.
     pub(super) fn wait(&mut self, deadline: Option<Instant>) -> Result<(), CommandError> {
         let timeout = self.poll_timeout(deadline);
 
-        let stacks = self.nodes.values().filter_map(|node| node.services.pending_process());
-        let mut fds: Vec<_> = stacks.map(|process| PollFd::new(process, PollFlags::IN)).collect();
         let helpers = self.nodes.values().filter_map(|node| node.mounts.helper());
-        fds.extend(helpers.map(|helper| PollFd::new(helper, PollFlags::IN)));
-        fds.push(PollFd::new(self.action_faults.wake_fd(), PollFlags::IN));
+        let mut fds: Vec<_> = helpers.map(|helper| PollFd::new(helper, PollFlags::IN)).collect();
         fds.push(PollFd::new(&self.events.socket, PollFlags::IN));
 
         // `EINTR` is harmless because the caller polls again.
@@ -115,10 +112,7 @@ impl Runner<'_> {
     }
 
     fn poll_timeout(&self, deadline: Option<Instant>) -> Duration {
-        let timers =
-            self.nodes.values().flat_map(|node| [node.services.next_timer(), node.mounts.next_retry()]);
-        let disarmed = self.action_faults.is_disarming().then(|| Instant::now() + DISARM_POLL_INTERVAL);
-        let due = timers.chain([deadline, disarmed, self.action_faults.next_release()]).flatten().min();
+        let due = self.nodes.values().map(|node| node.mounts.next_retry()).chain([deadline]).flatten().min();
 
         due.map_or(POLL_INTERVAL, |due| due.saturating_duration_since(Instant::now()).min(POLL_INTERVAL))
     }
@@ -139,7 +133,7 @@ impl Runner<'_> {
         Ok(())
     }
 
-    /// Records a new snapshot, and injects or heals the faults that the supervisor delegates to the check.
+    /// Records a new snapshot, and reacts to its changes.
     fn apply_snapshot(&mut self, snapshot: LabSnapshot) -> Result<(), CommandError> {
         let old = &self.snapshot;
         let has_lost_a_node = old.running.iter().any(|(node, pid)| snapshot.running.get(node) != Some(pid));
@@ -159,31 +153,63 @@ impl Runner<'_> {
         self.outcome.fences.clone_from(&self.snapshot.fences);
         self.outcome.fence_requests.clone_from(&self.snapshot.fence_requests);
 
+        self.apply_stack_changes(&previous);
         self.apply_fault_changes(&previous)
+    }
+
+    /// The phase of the stack in the node's current boot.
+    pub(super) fn stack_phase(&self, num: u8) -> StackPhase {
+        let boot = self.snapshot.running.get(&num).copied();
+        self.snapshot
+            .stacks
+            .get(&num)
+            .filter(|stack| stack.boot == boot)
+            .map_or(StackPhase::Absent, |stack| stack.phase)
+    }
+
+    /// Handles the stacks that have ended since the `previous` snapshot.
+    fn apply_stack_changes(&mut self, previous: &LabSnapshot) {
+        for (num, stack) in &self.snapshot.stacks {
+            let before = previous.stacks.get(num).cloned().unwrap_or_default();
+            // A helper could wait forever for an answer from the old stack.
+            if let Some(node) = self.nodes.get_mut(num).filter(|_| stack.ends > before.ends) {
+                node.mounts.abort_requests();
+            }
+
+            for _ in before.exits..stack.exits {
+                self.goal_wait.record_stack_exit(*num, Instant::now());
+            }
+            self.outcome.exits.extend(Exits::of(stack).map(|exits| (*num, exits)));
+        }
     }
 
     /// Handles the faults that have started, hit or healed since the `previous` snapshot.
     fn apply_fault_changes(&mut self, previous: &LabSnapshot) -> Result<(), CommandError> {
         let injected = self.snapshot.injected.clone();
-        for (index, fault) in injected.iter().enumerate() {
+        for fault in &injected {
             let InjectedFault { number, time, healed, skipped, effective, hits } = fault;
             if *skipped {
                 continue;
             }
             let Some(step) = self.run.step(*number) else { continue };
 
-            let before = previous.injected.get(index);
+            let before = previous.injected.iter().find(|before| before.number == *number);
             if before.is_none() {
-                self.inject(step)?;
+                self.inject(step);
             }
-            if *effective {
+            if *effective && before.is_none_or(|before| !before.effective) {
                 self.record_effect(*number, time.unix())?;
+                if let (FaultKind::KillStack | FaultKind::TermStack, Some(num)) =
+                    (&step.fault.kind, step.fault.target.node)
+                {
+                    self.expect_restart(num, *number);
+                }
             }
 
-            let handled_hits = before.map_or(0, |before| before.hits.len());
-            for &(node, time) in &hits[handled_hits..] {
-                if let Some(&incarnation) = self.snapshot.running.get(&node) {
-                    self.handle_hit(Hit { number: *number, node, incarnation, time, keep_rule: None })?;
+            for (index, hit) in hits.iter().enumerate() {
+                let earlier = before.and_then(|before| before.hits.get(index));
+                if earlier != Some(hit) {
+                    self.handle_hit(step, *hit, earlier);
                 }
             }
 

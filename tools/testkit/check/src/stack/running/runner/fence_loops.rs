@@ -35,7 +35,7 @@ impl LoopWatch {
 impl Runner<'_> {
     pub(super) fn check_fence_loops(&mut self) -> Result<(), CommandError> {
         let now = unix_now(None);
-        let is_disturbed = self.action_faults.next_release().is_some()
+        let is_disturbed = self.is_holding()
             || self
                 .active_steps()
                 .iter()

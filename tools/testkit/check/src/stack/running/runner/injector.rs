@@ -1,34 +1,25 @@
-//! Injects and heals the faults that the lab supervisor delegates to the check: stack, consumer and clock
-//! faults. Records the faults that have an effect.
+//! Follows the faults that the lab supervisor injects, and carries out the parts that concern the check's consumers.
+//! Records the faults that have an effect.
 
 use std::collections::BTreeSet;
-use std::process::Stdio;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use uo2cb_fast_clock::unix_now;
-use uo2cb_lab::rpc::{ScheduledFault, is_delegated};
-use uo2cb_process::spawn;
+use uo2cb_lab::client::send_without_reply;
+use uo2cb_lab::rpc::{LabRequest, NodeAction, ScheduledFault, is_delegated};
 use uo2cb_protocol::FaultKind;
 use uo2cb_sys::error::CommandError;
 
 use super::Runner;
 use crate::lab::journal_writer::{record_fault, record_heal};
-use crate::stack::running::simulated_mount::Slowness;
+use crate::stack::running::simulated_mount::{Consumer, Slowness};
 
 #[derive(Default)]
 pub(super) struct Injector {
     /// The numbers of the faults whose start the check has written to the journal, but not their end.
     journaled: BTreeSet<usize>,
-    clock_error: Arc<OnceLock<String>>,
-}
-
-impl Injector {
-    /// Why a `clock` fault could not be injected.
-    pub(super) fn clock_error(&self) -> Option<&String> {
-        self.clock_error.get()
-    }
 }
 
 /// The `slow` faults of one node.
@@ -94,12 +85,7 @@ impl<'a> Runner<'a> {
             return Ok(());
         }
 
-        record_fault(&self.lab_dir, step, time)?;
-        if matches!(step.fault.kind, FaultKind::KillStack | FaultKind::TermStack) {
-            self.injector.journaled.remove(&number);
-            record_heal(&self.lab_dir, step, time)?;
-        }
-        Ok(())
+        record_fault(&self.lab_dir, step, time)
     }
 
     /// Ends a fault that [`record_effect`](Self::record_effect) has added to the journal.
@@ -127,54 +113,24 @@ impl<'a> Runner<'a> {
         Ok(())
     }
 
-    pub(super) fn inject(&mut self, step: &ScheduledFault) -> Result<(), CommandError> {
+    pub(super) fn inject(&mut self, step: &ScheduledFault) {
         let fault = &step.fault;
-        let Some(num) = fault.target.node else { return Ok(()) };
-        // On a busy host, the supervisor may already have carried out a later kill.
-        let is_killed = self.has_active_fault(num, &FaultKind::Kill);
-        let ends_node = matches!(fault.kind, FaultKind::Kill | FaultKind::Stop);
-        if ends_node {
-            self.prevent_reaction(num);
+        let Some(num) = fault.target.node else { return };
+        if matches!(fault.kind, FaultKind::Kill | FaultKind::Stop) {
+            self.expect_node_exit(num);
         }
 
-        let Some(node) = self.nodes.get_mut(&num) else { return Ok(()) };
-        let now = unix_now(None);
-        if ends_node {
-            node.mounts.expect_node_exit();
-        }
-
-        let stack = if is_killed { None } else { node.services.running_stack() };
-        match (&fault.kind, stack) {
-            (FaultKind::Stop, stack) => {
-                let is_stack_running = stack.is_some();
-                node.services.start_shutdown();
-                for consumer in node.consumers() {
-                    consumer.release();
-                }
-                if is_stack_running {
-                    node.services.terminate_stack();
-                }
+        let Some(node) = self.nodes.get_mut(&num) else { return };
+        match fault.kind {
+            FaultKind::Stop => {
+                node.stopped_incarnation = self.snapshot.running.get(&num).copied();
+                node.consumers().for_each(Consumer::release);
+                let stop = LabRequest::Node { action: NodeAction::Stop, node: num, after_ms: None };
+                send_without_reply(&self.lab_dir, &stop);
             }
-            (FaultKind::KillStack, Some(stack)) => {
-                stack.kill();
-                self.expect_restart(num, step.number);
-                self.record_effect(step.number, now)?;
-            }
-            (FaultKind::TermStack, Some(stack)) => {
-                stack.terminate();
-                node.services.kill_stack_after_timeout();
-                self.expect_restart(num, step.number);
-                self.record_effect(step.number, now)?;
-            }
-            (FaultKind::HangStack, Some(stack)) => {
-                stack.set_paused(true);
-                self.record_effect(step.number, now)?;
-            }
-            (FaultKind::Slow, _) => node.slow.start(now),
-            (FaultKind::Clock, _) => self.set_clock(num, fault.seconds.unwrap_or_default()),
+            FaultKind::Slow => node.slow.start(unix_now(None)),
             _ => {}
         }
-        Ok(())
     }
 
     pub(super) fn heal(&mut self, step: &ScheduledFault) -> Result<(), CommandError> {
@@ -191,49 +147,10 @@ impl<'a> Runner<'a> {
 
         let Some(node) = self.nodes.get_mut(&num) else { return Ok(()) };
         match fault.kind {
-            FaultKind::HangStack | FaultKind::Pause => self.resume_stack(num),
+            FaultKind::HangStack | FaultKind::Pause => self.expect_reaction_after_hang(num),
             FaultKind::Slow => node.slow.end(),
-            FaultKind::Clock => self.set_clock(num, 0),
             _ => {}
         }
         Ok(())
-    }
-
-    /// Resumes the stack on a node, unless another fault keeps it paused.
-    pub(super) fn resume_stack(&mut self, num: u8) {
-        if self.has_active_fault(num, &FaultKind::HangStack) || self.action_faults.is_stalling(num) {
-            return;
-        }
-        if let Some(node) = self.nodes.get_mut(&num) {
-            node.services.resume_stack();
-        }
-        self.expect_reaction(num);
-    }
-
-    /// Sets a VM's clock to the current time plus `offset_secs`. A VM that is still booting is not affected
-    /// and starts with the correct time.
-    fn set_clock(&self, num: u8, offset_secs: i64) {
-        let time = format!("@{}", unix_now(None).as_secs() as i64 + offset_secs);
-        let error = Arc::clone(&self.injector.clock_error);
-        let report = move |why: String| {
-            let _ = error.set(format!("cannot set the clock of n{num}: {why}"));
-        };
-
-        let date = self.launcher.command(num, &[], &["date", "-s", &time].map(Into::into));
-        let report_in_thread = report.clone();
-        let started = spawn("clock", move || {
-            match date.and_then(|mut date| date.stdout(Stdio::null()).stderr(Stdio::null()).status()) {
-                // Only these statuses mean that `date` failed. Any other failure status comes from `lab run`
-                // and means that the node is down.
-                Ok(status) if matches!(status.code(), Some(1 | 126 | 127)) => {
-                    report_in_thread(format!("date: {status}"))
-                }
-                Ok(_) => {}
-                Err(error) => report_in_thread(error.to_string()),
-            }
-        });
-        if let Err(error) = started {
-            report(error.message);
-        }
     }
 }

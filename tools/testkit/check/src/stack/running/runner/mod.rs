@@ -1,8 +1,8 @@
 //! Executes one run of the stack check: boots a lab, injects and heals the scheduled faults, waits for the
 //! cluster to stabilize, and finally kills one node permanently.
 //!
-//! The lab supervisor injects node and network faults and runs the checker. This module starts the stacks and
-//! injects the faults that target a stack, a consumer or a clock.
+//! The lab supervisor runs the stacks, injects the faults and runs the checker. This module sends it the steps, simulates
+//! the mounted volumes, and sets the deadlines.
 //!
 //! This file has the phases of a run. Each phase waits in the [`event_loop`], which calls the other parts. A part keeps
 //! its state in a type with private fields, so the other files reach that state only through the part's methods.
@@ -14,9 +14,9 @@
 //! | [`service_start`] | | Waits for the lab's service to open a port. |
 //! | [`goals`] | [`GoalWait`] | Waits for the cluster to form or to recover. |
 //! | [`timed_steps`] | [`TimedSteps`] | Sends the steps of a stage to the supervisor. |
-//! | [`injector`] | [`Injector`], [`SlowFault`] | Injects stack, consumer and clock faults. |
-//! | [`action_faults`] | [`ActionFaults`] | Injects the faults at actions. |
-//! | [`service_manager`] | [`Services`] | Starts and restarts stacks and consumers. |
+//! | [`injector`] | [`Injector`], [`SlowFault`] | Follows the faults, and injects those on consumers. |
+//! | [`action_faults`] | [`ActionFaults`] | Follows the faults at actions. |
+//! | [`consumers`] | | Keeps a consumer on each member. |
 //! | [`reactions`] | [`Reaction`] | Lets a restarted or resumed stack act. |
 //! | [`mounts`] | [`NodeMounts`], [`FinalRequests`] | Requests joins and leaves, and checks the answers. |
 //! | [`fences`] | [`FenceWatch`] | Finds needless fences, and those of an isolated node. |
@@ -24,6 +24,7 @@
 //! | [`freeze_watch`] | [`FreezeWatch`] | Notices a fence that the final kill has overtaken. |
 
 mod action_faults;
+mod consumers;
 mod deadlines;
 mod event_loop;
 mod fence_loops;
@@ -33,7 +34,6 @@ mod goals;
 mod injector;
 mod mounts;
 mod reactions;
-mod service_manager;
 mod service_start;
 mod timed_steps;
 
@@ -66,7 +66,6 @@ use self::goals::GoalWait;
 use self::injector::{Injector, SlowFault};
 use self::mounts::{FinalRequests, NodeMounts};
 use self::reactions::Reaction;
-use self::service_manager::Services;
 use self::timed_steps::TimedSteps;
 use super::simulated_mount::Consumer;
 use super::workload::Workload;
@@ -94,7 +93,10 @@ const RERUN_MOUNT_TIME: Duration = Duration::from_secs(5);
 /// The state that the parts keep for one node.
 #[derive(Default)]
 struct Node {
-    services: Services,
+    /// The consumer of the first region.
+    consumer: Option<Consumer>,
+    /// The PID of the node's process in the boot that the check has stopped.
+    stopped_incarnation: Option<u32>,
     reaction: Option<Reaction>,
     slow: SlowFault,
     mounts: NodeMounts,
@@ -103,19 +105,23 @@ struct Node {
 impl Node {
     /// The consumers of all regions.
     fn consumers(&self) -> impl Iterator<Item = &Consumer> {
-        self.services.consumer().into_iter().chain(self.mounts.consumers())
+        self.consumer.iter().chain(self.mounts.consumers())
+    }
+
+    fn is_stopping(&self, incarnation: u32) -> bool {
+        self.stopped_incarnation == Some(incarnation)
     }
 }
 
-/// The stacks of a finished run. Keep them until the lab is down. Dropping them earlier would kill the stacks, and the
-/// checker would report their exits.
+/// The consumers and mount helpers of a finished run. Keep them until the lab is down, because the stacks would react to
+/// their end.
 #[derive(Default)]
-struct Stacks {
+struct Clients {
     nodes: BTreeMap<u8, Node>,
     output: OutputPipes,
 }
 
-impl Drop for Stacks {
+impl Drop for Clients {
     fn drop(&mut self) {
         self.nodes.clear();
         self.output.flush();
@@ -135,19 +141,19 @@ pub(crate) fn execute_run(
     let lab = dir.join(LAB_SUBDIR);
     start_lab(check, run, &lab)?;
 
-    let (mut outcome, stacks) = match Runner::new(check, &lab, run, cancel) {
+    let (mut outcome, clients) = match Runner::new(check, &lab, run, cancel) {
         Ok(mut runner) => {
             runner.outcome.error = runner.run_and_verify().err();
             runner.finish()
         }
-        Err(error) => (RunOutcome { error: Some(error), ..RunOutcome::default() }, Stacks::default()),
+        Err(error) => (RunOutcome { error: Some(error), ..RunOutcome::default() }, Clients::default()),
     };
 
     check.progress.end_run(dir);
     if outcome.error.is_none() || !check.cancel.is_cancelled() {
         check.progress.forget_fence_loop(dir);
     }
-    let cleaned = clean_up(check, run, &mut outcome, stacks);
+    let cleaned = clean_up(check, run, &mut outcome, clients);
     match outcome.error.take().or(cleaned.err()) {
         Some(error) if outcome.violations.is_empty() => Err(error),
         error => Ok(RunOutcome { error, ..outcome }),
@@ -176,6 +182,8 @@ fn start_lab(check: &StackContext<'_>, run: &Run, lab: &Path) -> Result<(), Comm
         up.extend(["--numbers".into(), numbers.join(",").into()]);
     }
 
+    up.extend(["--defer-stack".into(), "--".into()]);
+    up.extend(check.config.command.iter().cloned());
     run_lab_command(lab, &up)
 }
 
@@ -184,13 +192,13 @@ fn clean_up(
     check: &StackContext<'_>,
     run: &Run,
     outcome: &mut RunOutcome,
-    stacks: Stacks,
+    clients: Clients,
 ) -> Result<(), CommandError> {
     let lab = run.dir.join(LAB_SUBDIR);
     let failed = !outcome.violations.is_empty();
     if run.keep && (check.common.keep || failed || outcome.has_warning() || outcome.error.is_some()) {
         stop_with_timeline(&run.dir, &format!("lab check, seed {}", run.seed), &[])?;
-        drop(stacks);
+        drop(clients);
         write_merged_log(&lab, &run.dir)?;
     } else if failed {
         run_lab_command(&lab, &["down", "--keep"])?;
@@ -261,12 +269,10 @@ impl<'a> Runner<'a> {
         let subscription = Subscription::open(&lab_dir, &region, Some(check.boot_time()))?;
         let launcher = StackLauncher {
             lab: lab_dir.path().into(),
-            command: check.config.command.clone(),
             region,
             vm: check.config.vm,
-            shared_dirs: Vec::new(),
             seed: Some(run.seed),
-            output: OutputPipes::default(),
+            ..StackLauncher::default()
         };
 
         for node in &lab.nodes {
@@ -293,7 +299,7 @@ impl<'a> Runner<'a> {
             injector: Injector::default(),
             nodes: lab.nodes.iter().map(|node| (node.num, Node::default())).collect(),
             workload: if check.config.vm { Some(Workload::new(dir)) } else { None },
-            action_faults: ActionFaults::new()?,
+            action_faults: ActionFaults::default(),
             final_requests: FinalRequests::default(),
             fence_watch: FenceWatch::default(),
             loop_watch: LoopWatch::default(),
@@ -311,7 +317,7 @@ impl<'a> Runner<'a> {
             return Err(CommandError::new(format!("{why}; see {}", escape_path(&self.run.dir))));
         }
         self.outcome.has_late_fence = matches!(result, Err(Abort::LateFence));
-        let recorded = self.record_unfinished_holds();
+        let recorded = self.end_unfinished_holds();
         if let Err(Abort::Error(error)) = result {
             return Err(error);
         }
@@ -335,7 +341,7 @@ impl<'a> Runner<'a> {
         if let Some(step) = self.run.renumbering() {
             self.record_effect(step.number, unix_now(None))?;
         }
-        self.create_sandboxes()?;
+        self.start_stacks()?;
         self.await_service()?;
         self.await_goal(Goal::Start)?;
         self.outcome.started = true;
@@ -360,6 +366,19 @@ impl<'a> Runner<'a> {
                 self.run_final_kill()
             }
         }
+    }
+
+    fn start_stacks(&mut self) -> Result<(), CommandError> {
+        self.start_phase("the nodes to boot", self.check.timeout_for(Goal::Start));
+        while self.snapshot.running.len() < self.nodes.len() {
+            self.check_phase()?;
+            self.wait(None)?;
+        }
+
+        let dir =
+            std::path::absolute(&self.run.dir).map_err(|error| CommandError::at(&self.run.dir, error))?;
+        send_request(&self.lab_dir, LabRequest::StartStacks { seed: self.run.seed, output_dir: dir.into() })
+            .map(drop)
     }
 
     /// A stack with leases often fences no peer until it has held its own lease for a whole term. The minimizer moves
@@ -389,7 +408,7 @@ impl<'a> Runner<'a> {
         let kill = ScheduledFault { number: 0, fault, at: Duration::ZERO, duration: PERMANENT };
         let killed_at = unix_now(None);
         self.freeze_watch.start_final_kill(&self.snapshot, self.nodes.keys().copied(), target);
-        send_request(&self.lab_dir, LabRequest::Schedule { faults: vec![kill] })?;
+        send_request(&self.lab_dir, LabRequest::Schedule { faults: vec![kill], min_holds_ms: Vec::new() })?;
         self.outcome.killed_permanently = true;
         self.loop_watch.record_disturbance(killed_at);
         self.final_requests.exclude_dead_node(target);
@@ -453,46 +472,45 @@ impl<'a> Runner<'a> {
     /// joins and leaves, and for the rejoin after the last fault.
     fn await_recovery(&mut self) -> Result<(), Abort> {
         self.await_reactions()?;
-        let earlier_interruptions = self.action_faults.finished_interruptions();
+        let earlier_interruptions = self.finished_interruptions();
         self.deadlines.start_recovery();
         self.await_mounts(self.timeout_for(Goal::Recovery))?;
         self.await_goal(Goal::Recovery)?;
 
         let disarm_time = self.check.detection_time() + self.deadlines.extra_time();
         self.start_phase("the end of the faults at actions", disarm_time);
-        self.action_faults.disarm();
         send_request(&self.lab_dir, LabRequest::EndActionFaults)?;
         self.run_until(|runner| {
             let is_armed = runner.active_steps().iter().any(|step| step.fault.call.is_some());
-            !is_armed
-                && !runner.action_faults.is_disarming()
-                && runner.action_faults.next_release().is_none()
-                && runner.have_steps_ended()
+            !is_armed && !runner.snapshot.has_call_rules && !runner.is_holding() && runner.have_steps_ended()
         })?;
 
-        if self.action_faults.finished_interruptions() > earlier_interruptions {
+        if self.finished_interruptions() > earlier_interruptions {
             self.await_reactions()?;
             self.await_mounts(self.timeout_for(Goal::Recovery))?;
             self.await_goal(Goal::Recovery)?;
         }
 
-        self.action_faults = ActionFaults::new()?;
+        self.action_faults = ActionFaults::default();
         self.deadlines.end_recovery();
         self.end_stage();
         Ok(())
     }
 
-    fn finish(mut self) -> (RunOutcome, Stacks) {
+    fn finish(mut self) -> (RunOutcome, Clients) {
         self.launcher.output.flush();
-        for (num, node) in &self.nodes {
+        // If the lab has stopped, the run has already failed for that reason.
+        let _ = send_request(&self.lab_dir, LabRequest::FlushOutput);
+        for (num, stack) in &self.snapshot.stacks {
             if !self.outcome.violations.is_empty() {
                 let output = output_path(&self.run.dir, *num);
                 self.outcome.last_errors.insert(*num, last_error_in(&output));
                 self.outcome.last_lines.insert(*num, last_lines_in(&output));
             }
 
-            if let Some(status) = node.services.uncounted_exit(self.snapshot.running.get(num).copied()) {
-                self.outcome.exits.entry(*num).or_default().add(status);
+            if let Some(crashes) = &stack.early_crashes {
+                let time = crashes.time.unix().saturating_sub(self.outcome.start_time);
+                self.outcome.early_crashes.push((time, crashes.describe(*num)));
             }
         }
 
@@ -505,7 +523,6 @@ impl<'a> Runner<'a> {
         self.outcome.delayed_calls = self.nodes.values().map(|node| node.slow.delayed_calls()).sum();
 
         let outcome = RunOutcome { links, unlinks, regions, shortest_reboot, ..self.outcome };
-        let stacks = Stacks { nodes: self.nodes, output: self.launcher.output };
-        (outcome, stacks)
+        (outcome, Clients { nodes: self.nodes, output: self.launcher.output })
     }
 }

@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 use uo2cb_control::Client;
 use uo2cb_fast_clock::unix_now;
 use uo2cb_lab::client::send_request;
+use uo2cb_lab::rpc::StackPhase;
 use uo2cb_lab::rpc::{Fence, LabAnswer, LabRequest, Membership, ScheduledFault};
 use uo2cb_protocol::{Fault, FaultKind, FaultTarget, StackRule, make};
 use uo2cb_sys::error::CommandError;
@@ -305,10 +306,10 @@ impl Runner<'_> {
     }
 
     fn supervise_mounts_on(&mut self, num: u8, mounts: &mut NodeMounts) -> Result<(), CommandError> {
-        let services = &self.nodes[&num].services;
-        let incarnation = self.snapshot.running.get(&num).copied().filter(|pid| !services.is_stopping(*pid));
-        let has_current_stack = incarnation.is_some_and(|pid| services.has_stack_in(pid));
-        let is_region_in_use = services.consumer().is_some_and(Consumer::is_holding);
+        let node = &self.nodes[&num];
+        let incarnation = self.snapshot.running.get(&num).copied().filter(|pid| !node.is_stopping(*pid));
+        let has_current_stack = self.stack_phase(num) != StackPhase::Absent;
+        let is_region_in_use = node.consumer.as_ref().is_some_and(Consumer::is_holding);
 
         if mounts.incarnation != incarnation {
             self.reset_mounts(num, mounts)?;

@@ -4,6 +4,7 @@
 
 use std::time::{Duration, Instant};
 
+use uo2cb_lab::rpc::StackPhase;
 use uo2cb_protocol::FaultKind;
 
 use super::{Abort, Runner};
@@ -21,13 +22,23 @@ pub(super) struct Reaction {
 impl Runner<'_> {
     /// Call this when the fault with this number has terminated the stack on a node.
     pub(super) fn expect_restart(&mut self, num: u8, number: usize) {
-        if let Some(reaction) = self.expect_reaction(num) {
-            reaction.restarts.push(number);
+        match self.expect_reaction(num) {
+            Some(reaction) => reaction.restarts.push(number),
+            None => {
+                self.outcome.unfinished_restarts.insert(number);
+            }
+        }
+    }
+
+    /// Call this when a fault that has suspended the stack on a node has ended.
+    pub(super) fn expect_reaction_after_hang(&mut self, num: u8) {
+        if !self.has_active_fault(num, &FaultKind::HangStack) && !self.is_stalling(num) {
+            self.expect_reaction(num);
         }
     }
 
     /// Starts the time of the stack on a node anew.
-    pub(super) fn expect_reaction(&mut self, num: u8) -> Option<&mut Reaction> {
+    fn expect_reaction(&mut self, num: u8) -> Option<&mut Reaction> {
         let incarnation = *self.snapshot.running.get(&num)?;
         let pending = &mut self.nodes.get_mut(&num)?.reaction;
         let earlier = pending.take().filter(|reaction| reaction.incarnation == incarnation);
@@ -36,8 +47,10 @@ impl Runner<'_> {
     }
 
     /// Call this when the check itself takes a node down. In contrast, a fence is a reaction of the cluster.
-    pub(super) fn prevent_reaction(&mut self, num: u8) {
-        if let Some(reaction) = self.nodes.get_mut(&num).and_then(|node| node.reaction.take()) {
+    pub(super) fn expect_node_exit(&mut self, num: u8) {
+        let Some(node) = self.nodes.get_mut(&num) else { return };
+        node.mounts.expect_node_exit();
+        if let Some(reaction) = node.reaction.take() {
             self.outcome.unfinished_restarts.extend(reaction.restarts);
         }
     }
@@ -48,11 +61,12 @@ impl Runner<'_> {
 
         for num in 1..=self.check.config.nodes {
             let is_suspended = self.is_suspended(num);
+            let is_running = self.stack_phase(num) == StackPhase::Running;
             let Some(node) = self.nodes.get_mut(&num) else { continue };
             let Some(reaction) = &mut node.reaction else { continue };
             if is_suspended {
                 reaction.running_since = None;
-            } else if node.services.running_stack().is_some() {
+            } else if is_running {
                 reaction.running_since.get_or_insert(now);
             }
 
@@ -72,7 +86,7 @@ impl Runner<'_> {
     fn is_suspended(&self, num: u8) -> bool {
         self.has_active_fault(num, &FaultKind::Pause)
             || self.has_active_fault(num, &FaultKind::HangStack)
-            || self.action_faults.is_stalling(num)
+            || self.is_stalling(num)
     }
 
     /// A suspended stack is not awaited, because its fault may be permanent.

@@ -97,7 +97,11 @@ impl Runner<'_> {
             self.timed.stage.sent.push(step.number);
             self.timed.stage.end = self.timed.stage.end.max(now + end_of(step));
         }
-        send_request(&self.lab_dir, LabRequest::Schedule { faults }).map(drop)
+
+        let extended = faults.iter().filter(|step| self.action_faults.is_extended(step.number));
+        let min_holds_ms =
+            extended.filter_map(|step| Some((step.number, self.run.step(step.number)?.fault.ms?))).collect();
+        send_request(&self.lab_dir, LabRequest::Schedule { faults, min_holds_ms }).map(drop)
     }
 
     /// Whether all steps that were sent have started, and those that end have ended. A step that the check ends
@@ -117,7 +121,7 @@ impl Runner<'_> {
     pub(super) fn watch_joins(&mut self) {
         let disturbs = |step: &&ScheduledFault| is_disturbance(&step.fault) && step.fault.call.is_none();
         let is_disturbed = self.snapshot.running.len() < self.nodes.len()
-            || self.action_faults.next_release().is_some()
+            || self.is_holding()
             || self.active_steps().iter().any(disturbs);
         self.timed.joins.observe(&self.snapshot, is_disturbed, Instant::now());
     }
