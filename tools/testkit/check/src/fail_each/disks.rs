@@ -12,8 +12,8 @@ use rustix::io::Errno;
 use uo2cb_sys::error::CommandError;
 use uo2cb_sys::loop_device;
 
-use super::config::{Disk, SandboxConfig};
-use super::trial::RunDir;
+use super::run_dir::RunDir;
+use super::sandbox_config::{Disk, SandboxConfig};
 use crate::workers::cancel::Cancel;
 
 const BLOCK_BYTES: usize = 4096;

@@ -16,7 +16,8 @@ use super::config::Config;
 use super::disks;
 use super::execution::Capture;
 use super::fault::Fault;
-use super::trial::{Plan, RunDir, Trial};
+use super::run_dir::RunDir;
+use super::trial::{Plan, Trial};
 use crate::workers::cancel::Cancel;
 
 const DIR_PREFIX: &str = "uo2cb-fail-each-";

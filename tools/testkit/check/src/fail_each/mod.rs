@@ -18,7 +18,9 @@ mod launcher;
 mod output_lines;
 mod report;
 mod rules;
+mod run_dir;
 mod runtime_hooks;
+mod sandbox_config;
 mod state;
 #[cfg(test)]
 mod tests;
@@ -34,16 +36,18 @@ use uo2cb_protocol::verdict::Evidence;
 use uo2cb_sys::error::CommandError;
 
 use self::baseline::Baseline;
-pub use self::config::{Commands, Config, Disk, SandboxConfig};
+pub use self::config::Config;
 pub use self::disks::region_disk;
 use self::execution::Exit;
 use self::fault::{Fault, Persistence, Target};
 pub use self::ignored::IgnoredRule;
 use self::launcher::Launcher;
-use self::report::{Report, Run};
+use self::report::{Report, Run, SHARED_FILES_HINT};
 pub use self::rules::Rule;
+pub use self::run_dir::RunDir;
+pub use self::sandbox_config::{Disk, SandboxConfig};
 use self::trial::Trial;
-pub use self::trial::{RunDir, perform_trial};
+pub use self::trial::{Commands, perform_trial};
 use crate::results::summary::{Reporter, Summary};
 use crate::workers::cancel::Cancel;
 use crate::workers::parallel::run_parallel;
@@ -53,9 +57,6 @@ const MAX_CALLS: usize = 2_000;
 /// How often the control run with the runtime hooks is repeated before they are blamed for an omitted call.
 /// Calls can vary by chance, so a call counts as missing only if nine control runs with the hooks all lack it.
 const MAX_HOOKED_REPETITIONS: usize = 8;
-/// Ends the message about a command that behaves differently from run to run.
-const SHARED_FILES_HINT: &str =
-    "if it keeps state in the working directory or /tmp, reset that with --setup-command";
 
 /// Runs the check and prints its results. The error has exit status 1 for FAIL and 3 for INCONCLUSIVE.
 pub fn run(config: &Config, cancel: &Cancel) -> Result<(), CommandError> {

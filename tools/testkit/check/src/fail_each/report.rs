@@ -11,7 +11,6 @@ use uo2cb_protocol::{FailEachFinding, FailEachResult, FailEachRun, make};
 use uo2cb_sys::error::warn;
 use uo2cb_sys::escape::{shell_quote, strip_errno};
 
-use super::SHARED_FILES_HINT;
 use super::baseline::Baseline;
 use super::config::Config;
 use super::execution::{Exit, shorten};
@@ -26,6 +25,9 @@ use crate::results::summary::{JsonResult, Summary};
 const KEPT_CHARS: usize = 1024;
 /// How many of each stream's last lines the text shows for a failed run.
 const SHOWN_LINES: usize = 3;
+/// Ends the message about a command that behaves differently from run to run.
+pub(super) const SHARED_FILES_HINT: &str =
+    "if it keeps state in the working directory or /tmp, reset that with --setup-command";
 
 impl JsonResult for FailEachResult {
     const SUITE: Suite = Suite { name: "uo2cb fail-each", class: "fail-each" };

@@ -14,9 +14,9 @@ use uo2cb_sys::error::CommandError;
 use uo2cb_sys::escape::escape_path;
 use uo2cb_sys::procfs;
 
-use super::config::Disk;
 use super::execution::running_descendants;
-use super::trial::RunDir;
+use super::run_dir::RunDir;
+use super::sandbox_config::Disk;
 use super::{disks, runtime_hooks};
 
 /// The private files and directories that are observed, apart from o2cb's configuration.

@@ -1,13 +1,13 @@
 //! One run of the command under test, inside its sandbox.
 
 use std::collections::BTreeSet;
-use std::ffi::OsStr;
-use std::path::{Path, PathBuf};
+use std::ffi::{OsStr, OsString};
+use std::path::Path;
 use std::process::Command;
+use std::time::Duration;
 use std::{fs, thread};
 
 use rustix::process::{getpid, set_child_subreaper};
-use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use uo2cb_control::CallFault;
 use uo2cb_control::{Client, running};
@@ -15,9 +15,10 @@ use uo2cb_core::unescape_bytes;
 use uo2cb_protocol::{RecordedCall, TreeSnapshot};
 use uo2cb_sys::error::CommandError;
 
-use super::config::{Commands, Disk};
 use super::execution::{Execution, Exit, execute};
+use super::run_dir::RunDir;
 use super::runtime_hooks;
+use super::sandbox_config::Disk;
 use super::state::{self, State};
 
 /// A node records its calls only while it has a rule. This one never takes effect.
@@ -28,41 +29,17 @@ const PRIVATE_TMPDIR: &str = "/run/tmp";
 const PID_STEP: usize = 16;
 const PID_STEPS: usize = 7;
 
-/// The directory through which the check and one run communicate.
-pub struct RunDir(PathBuf);
-
-impl RunDir {
-    /// Wraps the path of the directory.
-    pub fn new(path: PathBuf) -> Self {
-        Self(path)
-    }
-
-    /// The directory itself.
-    pub fn path(&self) -> &Path {
-        &self.0
-    }
-
-    /// The run's copy of a disk.
-    pub fn disk(&self, index: usize) -> PathBuf {
-        self.0.join(format!("disk{index}"))
-    }
-
-    /// The copy of a cluster.conf that the user has given as a pipe.
-    pub fn cluster_conf(&self) -> PathBuf {
-        self.0.join("cluster.conf")
-    }
-
-    pub(super) fn write(&self, name: &str, value: &impl Serialize) -> Result<(), CommandError> {
-        let path = self.0.join(name);
-        let json = serde_json::to_vec(value).map_err(|error| CommandError::at(&path, error))?;
-        fs::write(&path, json).map_err(|error| CommandError::at(&path, error))
-    }
-
-    pub(super) fn read<T: DeserializeOwned>(&self, name: &str) -> Result<T, CommandError> {
-        let path = self.0.join(name);
-        let json = fs::read(&path).map_err(|error| CommandError::at(&path, error))?;
-        serde_json::from_slice(&json).map_err(|error| CommandError::at(&path, error))
-    }
+/// What runs in each sandbox.
+#[derive(Clone, Serialize, Deserialize)]
+pub struct Commands {
+    /// The script that runs before the command.
+    pub setup: Option<OsString>,
+    /// The command under test, with its arguments.
+    pub command: Vec<OsString>,
+    /// The script that runs after the command.
+    pub check: Option<OsString>,
+    /// The time limit for each of the three.
+    pub timeout: Duration,
 }
 
 /// The input of a run.
