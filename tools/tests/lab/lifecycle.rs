@@ -1,9 +1,12 @@
 //! How a lab starts and stops, and what it does with its directory.
 
-use std::fs::{self, Permissions};
+use std::fs::{self, File, Permissions};
 use std::os::unix::fs::PermissionsExt;
+use std::os::unix::net::UnixListener;
 use std::process::Stdio;
+use std::thread;
 
+use rustix::fs::{FlockOperation, flock};
 use uo2cb::protocol::LabNodeState;
 use uo2cb_test_support::port::reserve;
 
@@ -120,6 +123,25 @@ fn the_directory_is_private_only_while_the_lab_runs() {
     labs.ok("lab --dir begun up --mode user --nodes 1");
     labs.ok("lab --dir begun down");
     assert_eq!(mode("begun"), 0o2750, "the directory's mode is {:o} instead of 2750", mode("begun"));
+}
+
+/// The test plays a killed supervisor whose last thread has not exited yet.
+#[needs(Fuse, Namespaces)]
+#[test]
+fn a_connection_that_closes_without_an_answer_is_no_lab() {
+    let labs = Labs::of(User::Current);
+    labs.ok("lab up --mode user --nodes 1");
+    labs.ok("lab down --keep");
+    labs.write("lab/lab.json", r#"{"made": true, "version": 1}"#);
+    let lock = File::open(labs.path("lab")).unwrap();
+    flock(&lock, FlockOperation::LockExclusive).unwrap();
+    let listener = UnixListener::bind(labs.path("lab/keeper")).unwrap();
+    let exit = thread::spawn(move || drop((listener.accept(), listener, lock)));
+
+    labs.ok("lab up --mode user --nodes 1");
+
+    exit.join().unwrap();
+    labs.fails("lab up --mode user --nodes 1", "a lab is already running");
 }
 
 #[needs(Fuse, Namespaces, "/usr/bin/script")]

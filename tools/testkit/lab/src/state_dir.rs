@@ -15,13 +15,14 @@ use rustix::process::{Signal, geteuid};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
-use uo2cb_control::{Client, LAB};
+use uo2cb_control::{Client, Failure, LAB};
 use uo2cb_protocol::{Lab, host_name};
 use uo2cb_sys::error::CommandError;
 use uo2cb_sys::process_handle::ProcessHandle;
 use uo2cb_sys::process_tree;
 use uo2cb_sys::statx::FileId;
 
+use crate::rpc::LabRequest;
 use crate::tmpfs_overmount;
 
 pub(crate) const DESCRIPTION_FILE: &str = "lab.json";
@@ -34,6 +35,7 @@ const FILES_KEY: &str = "files";
 const DISKS_KEY: &str = "disks";
 const STOP_REASON_KEY: &str = "stop_reason";
 const LOCK_RETRY_INTERVAL: Duration = Duration::from_millis(5);
+const SUPERVISOR_REPLY_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Names of entries in the lab directory.
 pub(crate) type FileNames = BTreeSet<String>;
@@ -210,6 +212,15 @@ impl LabDir {
     /// Connects to the supervisor. Returns `None` if it is not reachable.
     pub fn connect_supervisor(&self) -> Option<Client> {
         Client::connect(&self.supervisor_socket()).ok()
+    }
+
+    /// Whether a supervisor runs here, even a hung one. A killed supervisor accepts connections until its last thread
+    /// has exited, and then closes them without an answer.
+    pub fn has_supervisor(&self) -> bool {
+        let Some(mut supervisor) = self.connect_supervisor() else { return false };
+        let sent = supervisor.send(&LabRequest::Status.to_message());
+        let answer = sent.and_then(|()| supervisor.receive_within(SUPERVISOR_REPLY_TIMEOUT));
+        matches!(answer, Ok(_) | Err(Failure::Refused(_) | Failure::Timeout { .. }))
     }
 
     /// Takes the lock that the supervisor and all nodes hold while they run. Returns `None` if the lock is

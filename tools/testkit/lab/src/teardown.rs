@@ -126,7 +126,7 @@ pub(crate) fn take_over(lab_dir: &LabDir) -> Result<File, CommandError> {
         // A starting supervisor holds the lock but does not listen on its socket yet. On a busy host, it may
         // stay in that state beyond the deadline, so also look for its process.
         let is_starting = || supervisors().iter().any(|(_, dir)| dir == lab_dir.path());
-        if lab_dir.connect_supervisor().is_some() || timed_out && is_starting() {
+        if lab_dir.has_supervisor() || timed_out && is_starting() {
             let why = "a lab is already running in this directory; stop it with: uo2cb lab down --dir";
             return Err(CommandError::at(lab_dir.path(), format!("{why} {}", quote_path(lab_dir.path()))));
         }

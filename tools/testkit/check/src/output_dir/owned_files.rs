@@ -225,7 +225,7 @@ pub(crate) fn clear(dir: &Path) -> Result<(), CommandError> {
         // A running lab may be one that the user has started here, so leave it alone.
         // The exception is a manifest without checksums. Its check was killed, so its lab may still be
         // shutting down and can be stopped.
-        if !is_unfinished && lab.connect_supervisor().is_some() {
+        if !is_unfinished && lab.has_supervisor() {
             let why = "a lab is running here; wait for it, or choose another directory with --output";
             return Err(CommandError::at(&dir.join(LAB_SUBDIR), why));
         }
@@ -254,7 +254,7 @@ pub(crate) fn clear(dir: &Path) -> Result<(), CommandError> {
 /// it together with the nodes' data.
 pub(crate) fn check_lab_unchanged(dir: &Path) -> Result<(), CommandError> {
     let Some(known) = Manifest::read(dir).and_then(|manifest| manifest.lab_checksums) else { return Ok(()) };
-    if lab_in(dir).is_none_or(|lab| lab.connect_supervisor().is_some()) {
+    if lab_in(dir).is_none_or(|lab| lab.has_supervisor()) {
         return Ok(());
     }
 
