@@ -100,6 +100,12 @@ pub enum CallFaultError {
     /// The number after `@` is invalid.
     #[error("invalid call number `{0}`; the first matching call is @1")]
     Number(String),
+    /// The rule would fail a write with EAGAIN, which libo2cb would retry forever.
+    #[error(
+        "a write to the tree cannot fail with EAGAIN; choose another error, or list only the other calls, as in \
+         mkdir,rmdir,symlink,unlink,read:*=EAGAIN"
+    )]
+    WriteWithEagain,
 }
 
 impl CallFault {
@@ -201,13 +207,17 @@ impl FromStr for CallFault {
             Some((effect, numbers)) => (effect, parse_numbers(numbers)?),
         };
 
-        Ok(Self {
+        let rule = Self {
             text: text.into(),
             calls: parse_calls(calls)?,
             pattern: parse_pattern(pattern)?,
             effect: parse_effect(effect)?,
             numbers,
-        })
+        };
+        if rule.effect == Effect::Fail(Errno::EAGAIN) && rule.calls.contains(&"write") {
+            return Err(CallFaultError::WriteWithEagain);
+        }
+        Ok(rule)
     }
 }
 
@@ -349,6 +359,9 @@ mod tests {
             ("mkdir:*=delay:5", CallFaultError::Time("5".into())),
             ("mkdir:*=EIO@1..2", CallFaultError::Number("1..2".into())),
             ("read:/sys/module/x=EIO", CallFaultError::Path("/sys/module/x".into())),
+            ("write:num=EAGAIN@1", CallFaultError::WriteWithEagain),
+            ("read,store:*=ewouldblock", CallFaultError::WriteWithEagain),
+            ("*:*=EAGAIN", CallFaultError::WriteWithEagain),
             ("mkdir:*=EIO@0", CallFaultError::Number("0".into())),
             (&format!("mkdir:{}=EIO", "x".repeat(2000)), CallFaultError::TooLong),
         ] {

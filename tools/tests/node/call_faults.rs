@@ -27,6 +27,7 @@ fn the_nth_matching_call_fails_and_changes_nothing() {
     assert_eq!(mkdir_errno("c"), None);
     assert_eq!(fs::read_dir(env.at("cluster/c/node")).unwrap().count(), 2);
 
+    env.expect_error("call-fault write,read:a/num=EAGAIN", 2, "list only the other calls");
     env.ok("call-fault write,read:a/num=EIO");
     let num = env.at("cluster/c/node/a/num");
     assert_eq!(fs::write(&num, "1").unwrap_err().raw_os_error(), Some(libc::EIO));

@@ -136,6 +136,8 @@ fn an_errno_that_a_write_cannot_return_is_refused() {
         2,
         "a write to the tree cannot fail with this error",
     );
+
+    assert_findings(&FailEach::new(&labs).options("--errno EAGAIN").run("mkdir c"), &[]);
 }
 
 /// Defines a test in which the first script violates only `rule`, and the second script passes.

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use uo2cb_control::CallFault;
+use uo2cb_control::{CallFault, CallFaultError};
 use uo2cb_protocol::RecordedCall;
 use uo2cb_sys::error::CommandError;
 
@@ -18,14 +18,20 @@ pub(super) fn selection(calls: &str, errno: &str) -> Result<CallFault, CommandEr
     if !errno.starts_with(['E', 'e']) || !errno.chars().all(|char| char.is_ascii_alphanumeric()) {
         return Err(CommandError::usage(format!("--errno {errno}: expected a name such as EIO")));
     }
-    if !calls.contains(':') || calls.contains('=') && calls.parse::<CallFault>().is_ok() {
+    if !calls.contains(':')
+        || matches!(calls.parse::<CallFault>(), Ok(_) | Err(CallFaultError::WriteWithEagain))
+    {
         return Err(CommandError::usage(format!(
             "--calls {calls}: expected CALLS:PATH, such as mkdir:node/*"
         )));
     }
-    format!("{calls}={errno}")
-        .parse()
-        .map_err(|error| CommandError::usage(format!("--calls or --errno: {error}")))
+
+    // A selection may include writes with any errno, as long as the command makes none.
+    let parse = |rule: String| {
+        rule.parse::<CallFault>().map_err(|error| CommandError::usage(format!("--calls or --errno: {error}")))
+    };
+    parse(format!("read:*={errno}"))?;
+    parse(format!("{calls}=EIO"))
 }
 
 fn matches(rule: &CallFault, call: &RecordedCall) -> bool {
