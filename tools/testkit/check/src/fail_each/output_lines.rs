@@ -80,7 +80,7 @@ impl Names {
 }
 
 /// The durations in a line that has a timing word at `position`. If none has a unit, that is the first number after the
-/// word, or else the last one before it.
+/// word, or else the last one before it. Otherwise, a number without a unit counts only if it belongs to the word.
 fn durations(line: &str, position: usize) -> Vec<Range<usize>> {
     let is_in = |list: &str, word: &str| list.split(' ').any(|listed| listed == word);
     let (mut with_units, mut numbers) = (Vec::<Range<usize>>::new(), Vec::<Range<usize>>::new());
@@ -116,8 +116,35 @@ fn durations(line: &str, position: usize) -> Vec<Range<usize>> {
         .retain(|found| line[found.clone()].contains(|char: char| char.is_ascii_digit() || char == ' '));
     if with_units.is_empty() {
         with_units.extend(numbers.iter().find(|number| number.start > position).or(numbers.last()).cloned());
+        return with_units;
     }
-    with_units
+
+    let mut found = with_units.clone();
+    numbers.retain(|number| with_units.iter().all(|duration| duration.start != number.start));
+    found.extend(own_number(line, position, &with_units, &numbers));
+    found.sort_by_key(|duration| duration.start);
+    found
+}
+
+/// Which of the `numbers` the timing word at `position` describes, as in "elapsed: 2 (limit 30 s)" or "2 elapsed of
+/// 30 s". Returns `None` if the word describes one of the durations `with_units`.
+fn own_number(
+    line: &str,
+    position: usize,
+    with_units: &[Range<usize>],
+    numbers: &[Range<usize>],
+) -> Option<Range<usize>> {
+    let all = || with_units.iter().chain(numbers);
+    let is_elapsed = line[position..].starts_with(['e', 'E']);
+    let before = all().find(|found| is_elapsed && line.get(found.end..position) == Some(" "));
+    let after = all().filter(|found| found.start > position).min_by_key(|found| found.start);
+    let gap = after.map_or("", |after| line[position..after.start].trim_start_matches(char::is_alphabetic));
+
+    let is_adjacent = gap.chars().all(|char| " :=".contains(char));
+    let is_in_clause =
+        !gap.contains([',', ';']) && (before.is_none() || gap.trim_end().ends_with([':', '=']));
+    let own = after.filter(|_| is_adjacent || is_in_clause).or(before)?;
+    numbers.contains(own).then(|| own.clone())
 }
 
 /// Splits a text without splitting a name such as `fail-over.example.com`.

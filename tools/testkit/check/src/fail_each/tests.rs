@@ -232,6 +232,14 @@ fn only_the_duration_in_a_line_is_ignored() {
     for (control, retried) in [
         ("n1 up (0:00:00 elapsed)", "n1 up (0:00:01 elapsed)"),
         ("the second node took 0", "the second node took 1"),
+        ("elapsed: 0 (limit 30 s)", "elapsed: 2 (limit 30 s)"),
+        ("limit 30 s, elapsed 0", "limit 30 s, elapsed 2"),
+        ("timeout=30s elapsed_ms=3", "timeout=30s elapsed_ms=1003"),
+        ("node 1 elapsed time: 0:00:00 (limit 30 s)", "node 1 elapsed time: 0:00:02 (limit 30 s)"),
+        ("elapsed (s): 0, limit 30 s", "elapsed (s): 2, limit 30 s"),
+        ("0 elapsed (limit 30 s)", "2 elapsed (limit 30 s)"),
+        ("took 0 of 30 s", "took 2 of 30 s"),
+        ("took 0/30 s", "took 2/30 s"),
         ("took <1s", "took 2s"),
         ("took 0 seconds", "took 1 minute and 5 seconds"),
         ("took less than a second", "took 1 second"),
@@ -244,6 +252,18 @@ fn only_the_duration_in_a_line_is_ignored() {
         "out took 1 s and 2 nodes",
         "wrong-output: 'took * and 2 nodes' instead of 'took * and 3 nodes'",
     );
+    for (line, masked) in [
+        ("elapsed: 0 (limit 30 s), N nodes", "elapsed: * (limit *), N nodes"),
+        ("0 s elapsed (N nodes)", "* elapsed (N nodes)"),
+        ("0 s elapsed, nodes: N", "* elapsed, nodes: N"),
+        ("node N took only 0 s", "node N took only *"),
+    ] {
+        let [two, three] = ["2", "3"].map(|count| masked.replace('N', count));
+        tool("", &format!("out {}", line.replace('N', "3"))).expect(
+            &format!("out {}", line.replace('N', "2")),
+            &format!("wrong-output: '{two}' instead of '{three}'"),
+        );
+    }
     tool("", "out elapsed_ms=3").expect("out elapsed_ms=1003", "");
 }
 
