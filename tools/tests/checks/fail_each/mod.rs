@@ -129,6 +129,42 @@ fn an_added_line_is_inconclusive_until_it_is_accepted() {
 
 #[needs(Fuse, Namespaces)]
 #[test]
+fn a_pass_quotes_each_line_that_it_took_for_an_error_message() {
+    let labs = Labs::with_namespaces(User::Current);
+    let script =
+        "for n in n1 n1 n2; do cat heartbeat_mode >/dev/null 2>&1 || { echo $n failed; exit 1; }; done
+        cat heartbeat_mode >/dev/null || { echo n3 failed; exit 1; }; echo online";
+
+    let result = FailEach::new(&labs).run(script);
+
+    assert_findings(&result, &[]);
+    let quoted = result.verdict.untested().iter().filter(|line| line.contains("error message"));
+    assert_eq!(
+        Vec::from_iter(quoted),
+        [
+            "the line \"n1 failed\", which was taken for an error message",
+            "the line \"n2 failed\", which was taken for an error message"
+        ]
+    );
+}
+
+#[needs(Fuse, Namespaces)]
+#[test]
+fn output_that_is_too_long_to_compare_is_not_listed_as_checked() {
+    let labs = Labs::with_namespaces(User::Current);
+
+    let result = FailEach::new(&labs).run("mkdir c && printf '%0200000d' 0");
+
+    assert_findings(&result, &[]);
+    assert!(!result.verdict.checked().contains(&"wrong-output".into()), "{:?}", result.verdict);
+    assert_contains_all(
+        &result.verdict.untested().join("\n"),
+        &["wrong-output, because standard output is too long"],
+    );
+}
+
+#[needs(Fuse, Namespaces)]
+#[test]
 fn an_errno_that_a_write_cannot_return_is_refused() {
     let labs = labs_with_tool(TOOL);
     labs.expect_error(

@@ -251,6 +251,8 @@ impl Experiment<'_> {
             note: None,
             has_only_added_lines: false,
             excused_removals: Vec::new(),
+            presumed_error_messages: Vec::new(),
+            is_output_too_long: false,
             duration: Duration::ZERO,
         };
         self.apply_rules(&mut run);
@@ -285,6 +287,9 @@ impl Experiment<'_> {
             run.note = rules::possible_crash(&baseline, trial);
             run.has_only_added_lines = rules::has_only_added_lines(&baseline, &trial.command);
             run.excused_removals = rules::excused_removals(&baseline, &run.fault, trial);
+            run.presumed_error_messages =
+                rules::presumed_error_messages(&baseline, &run.fault, &trial.command);
+            run.is_output_too_long = baseline.is_stdout_truncated;
         }
     }
 }

@@ -57,9 +57,6 @@ pub(super) fn add_limits(summary: &mut Summary<FailEachResult>, config: &Config,
             .evidence
             .not_tested(format!("names and values that differ between runs without a fault: {varying}"));
     }
-    if baseline.is_stdout_truncated {
-        summary.evidence.not_tested("standard output, which is too long to compare");
-    }
 }
 
 /// Records that a memory checker may have reported an error where the check does not look. Call this after the runs.
@@ -99,6 +96,9 @@ pub(super) struct Run {
     /// If so, a finding of `wrong-output` proves nothing.
     pub(super) has_only_added_lines: bool,
     pub(super) excused_removals: Vec<String>,
+    /// The lines on standard output that were taken for an error message instead of an answer.
+    pub(super) presumed_error_messages: Vec<String>,
+    pub(super) is_output_too_long: bool,
     pub(super) duration: Duration,
 }
 
@@ -285,7 +285,19 @@ impl Run {
                     config.errno
                 ));
             }
+            if self.is_output_too_long {
+                rules.retain(|rule| *rule != Rule::WrongOutput);
+                evidence.not_tested("wrong-output, because standard output is too long to compare");
+            }
 
+            if rules.contains(&Rule::WrongOutput) {
+                for line in &self.presumed_error_messages {
+                    evidence.not_tested(format!(
+                        "the line {}, which was taken for an error message",
+                        quote(line)
+                    ));
+                }
+            }
             for path in &self.excused_removals {
                 evidence.not_tested(format!("restoring {path}, which a failed run had removed"));
             }

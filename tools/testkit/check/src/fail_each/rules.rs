@@ -124,12 +124,9 @@ fn check_result(baseline: &Baseline, fault: &Fault, trial: &Trial) -> Vec<Findin
         add(Rule::Leftovers, " and left items behind", damage.leftovers);
         add(Rule::PartialChange, " and did not undo its changes", damage.changed);
 
-        if fault.target.call == "read" && !fault.target.misleads() {
-            add(
-                Rule::WrongOutput,
-                " and gave an answer instead of an error",
-                answer_without_error(baseline, command),
-            );
+        let replaced = replaced_output(baseline, fault, command);
+        if diagnostics(baseline, &replaced).is_empty() {
+            add(Rule::WrongOutput, " and gave an answer instead of an error", describe_lines(&replaced));
         }
     }
     findings
@@ -257,19 +254,34 @@ pub(super) fn has_only_added_lines(baseline: &Baseline, command: &Execution) -> 
     command.exit == Exit::Status(0) && output_difference(baseline, command).missing.is_empty()
 }
 
-/// Finds a status command that takes a failed read for an answer such as "offline", with that answer's exit status.
-fn answer_without_error(baseline: &Baseline, command: &Execution) -> Vec<String> {
-    let difference = baseline.compare_stdout(&command.stdout);
-    let reports_error = !baseline.stderr.compare(&without_valgrind(&command.stderr)).extra.is_empty()
-        || difference.extra.iter().any(|line| baseline.names.is_diagnostic(line, &difference.missing));
-    if reports_error
-        || difference.extra.is_empty()
-        || difference.missing.is_empty()
-        || baseline.is_stdout_truncated
-    {
-        return Vec::new();
+/// The lines that a command has printed in place of its usual ones, if it has failed after a failed read and has added
+/// nothing to standard error. A status command may have taken the failed read for an answer such as "offline".
+fn replaced_output(baseline: &Baseline, fault: &Fault, command: &Execution) -> Difference {
+    let has_failed = !matches!(command.exit, Exit::Status(0) | Exit::Timeout);
+    if !has_failed || fault.target.call != "read" || fault.target.misleads() || baseline.is_stdout_truncated {
+        return Difference::default();
     }
-    describe_lines(&difference)
+
+    let difference = baseline.compare_stdout(&command.stdout);
+    let reports_error = !baseline.stderr.compare(&without_valgrind(&command.stderr)).extra.is_empty();
+    if reports_error || difference.extra.is_empty() || difference.missing.is_empty() {
+        return Difference::default();
+    }
+    difference
+}
+
+fn diagnostics(baseline: &Baseline, replaced: &Difference) -> Vec<String> {
+    let Difference { missing, extra } = replaced;
+    extra.iter().filter(|line| baseline.names.is_diagnostic(line, missing)).cloned().collect()
+}
+
+/// The lines that would violate `wrong-output`, if their words did not suggest an error message.
+pub(super) fn presumed_error_messages(
+    baseline: &Baseline,
+    fault: &Fault,
+    command: &Execution,
+) -> Vec<String> {
+    diagnostics(baseline, &replaced_output(baseline, fault, command))
 }
 
 fn parent(path: &str) -> &str {
