@@ -17,13 +17,12 @@ from ._errors import (
 from ._lab import Lab
 from ._local import MountedNode
 from ._node import Node
-from ._options import _checked_options, _merge_options, _requested_options
+from ._options import _checked_options, _merge_options, _requested_options, _with_default_mode
 from ._program import (
     Words,
 )
 from ._surrounding import SurroundingNode, _changes_to_reset, _surrounding_runtime_dir
 
-_DEFAULT_LAB_OPTIONS = ["--nodes", "3", "--mode", "user"]
 _T = TypeVar("_T", bound=Union[Node, Lab])
 
 # The nodes and labs of a test or a module. The key belongs to this plugin, so a conftest.py with another version of
@@ -109,7 +108,7 @@ def _reset_node(config: Any, options: list[str]) -> SurroundingNode:
 
 def _new_lab(request: pytest.FixtureRequest, directory: Path, options: list[str] | None) -> Lab:
     __tracebackhide__ = True
-    return _manage(request, lambda: Lab(_DEFAULT_LAB_OPTIONS if options is None else options, directory / "lab"))
+    return _manage(request, lambda: Lab(_with_default_mode(options or []), directory / "lab"))
 
 
 def _shared(request: pytest.FixtureRequest, kind: str, start: Callable[[list[str] | None], _T]) -> _T:

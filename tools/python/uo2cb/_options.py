@@ -30,15 +30,24 @@ def _group_options(words: Sequence[str]) -> list[list[str]]:
     return groups
 
 
+def _split_command(words: list[str]) -> tuple[list[str], list[str]]:
+    """Separate the options from `-- COMMAND`."""
+    end = words.index("--") if "--" in words else len(words)
+    return words[:end], words[end:]
+
+
 def _option_name(group: Sequence[str]) -> str:
     name = group[0].partition("=")[0]
     return "--mode" if name == "--heartbeat-mode" else name
 
 
 def _merge_options(outer: list[str], inner: list[str]) -> list[str]:
-    """Combine two lists of options. If both have an option that cannot be repeated, `inner` wins."""
+    """Combine two lists of options. If both have an option that cannot be repeated, or a command, `inner` wins."""
+    outer, outer_command = _split_command(outer)
+    inner, inner_command = _split_command(inner)
+    command = inner_command or outer_command
     if not outer or not inner:
-        return outer + inner
+        return outer + inner + command
 
     groups = _group_options(inner)
     names = {_option_name(group) for group in groups} - set(_REPEATABLE_OPTIONS)
@@ -54,7 +63,21 @@ def _merge_options(outer: list[str], inner: list[str]) -> list[str]:
     for name, *values in kept + groups:
         # Without the equals sign, a value such as `-s -S` would look like an option.
         words += [f"{name}={values[0]}", *values[1:]] if values and values[0].startswith("-") else [name, *values]
-    return words
+    return words + command
+
+
+def _with_default_mode(words: list[str]) -> list[str]:
+    """Give a lab the user heartbeat, unless it names a mode. With the disk heartbeat, a test passes without a stack."""
+    __tracebackhide__ = True
+    options, command = _split_command(words)
+    names = {_option_name(group) for group in _group_options(options)}
+    if "--mode" in names:
+        return words
+
+    for name in "--fast-clock", "--disk":
+        if name in names and "--vm" not in names and not command:
+            raise UsageError(f"{name} needs the disk heartbeat, but the fixture has --mode user; add --mode disk", 2)
+    return ["--mode", "user", *words]
 
 
 def _checked_options(value: object, source: str) -> list[str]:

@@ -55,6 +55,34 @@ def test_check_reads_the_verdict(lab, monkeypatch):
     lab.check()
 
 
+@pytest.mark.parametrize(
+    ("lab", "mode", "nodes"),
+    [
+        ("--net namespaces", "user", "n1 n2 n3"),
+        ("", "user", "n1 n2 n3"),
+        ("--nodes=1 --heartbeat-mode=disk --fast-clock", "disk", "n1"),
+    ],
+    indirect=["lab"],
+)
+def test_options_add_to_the_defaults(lab, mode, nodes):
+    assert lab.status()["heartbeat_mode"] == mode
+    assert lab.nodes == nodes
+
+
+def test_a_disk_lab_must_name_its_mode(pytester):
+    pytester.makepyfile(
+        """
+        import pytest
+
+        @pytest.mark.parametrize("lab", ["--fast-clock", "--disk=image"], indirect=True)
+        def test_disk(lab): pass
+        """
+    )
+    result = pytester.runpytest_subprocess()
+    result.assert_outcomes(errors=2)
+    result.stdout.fnmatch_lines(["*--fast-clock needs *; add --mode disk", "*--disk needs *; add --mode disk"])
+
+
 def test_unused_fault_and_missing_network_fail_in_the_fallback(pytester, monkeypatch):
     monkeypatch.setenv("UO2CB_FALLBACK", "force")
     pytester.makepyfile(
