@@ -9,6 +9,7 @@ mod exit_status;
 mod fast_clock;
 mod faults;
 mod file_safety;
+mod follow_logs;
 mod impairment;
 mod leaving;
 mod lifecycle;
