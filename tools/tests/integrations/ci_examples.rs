@@ -10,10 +10,10 @@ use std::process::Command;
 use crate::common::labs::require_namespaces;
 use crate::common::{
     AS_NOBODY, PYTHON, TestEnv, User, assert_contains_all, expect_exit, mounts_below, program, require_file,
-    require_fuse, require_fuse_for_nobody, stdout_of, succeeds,
+    require_fuse, require_fuse_for_nobody, stdout_of, succeeds, until,
 };
 use uo2cb::lab::{ErrorKind, Lab};
-use uo2cb::protocol::LabNodeState;
+use uo2cb::protocol::{LabNodeState, SERVICE};
 use uo2cb_test_support::create_executable::{copy, script};
 
 const EXAMPLES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/examples/ci");
@@ -171,6 +171,32 @@ fn lab_can_be_controlled_from_rust() {
 
     let missing = Lab::builder().program("/nowhere/uo2cb").up("").unwrap_err();
     assert_eq!(missing.to_string(), "/nowhere/uo2cb: No such file or directory");
+}
+
+#[needs(Fuse, Namespaces)]
+#[test]
+fn rust_controls_the_stack_the_service_and_faults() {
+    let env = TestEnv::mountable();
+    require_namespaces(User::Current);
+    let builder = Lab::builder().program(program()).dir(env.path("lab"));
+    let lab = builder.service("echo serving; exec sleep infinity").up("--nodes 2 -- false").unwrap();
+    let wait_for_log = |text: &str, count: usize| {
+        until(text, || lab.call("logs").unwrap().matches(text).count() >= count);
+    };
+
+    wait_for_log("| serving", 1);
+    lab.kill(SERVICE).unwrap();
+    lab.start(SERVICE).unwrap();
+    wait_for_log("| serving", 2);
+    assert_eq!(stdout_of(lab.command(SERVICE, "uname").arg("-n")), "service\n");
+
+    wait_for_log("the stack on n1 exited", 1);
+    let timeout = lab.call("wait agreed R --timeout 10ms").unwrap_err();
+    assert_eq!(timeout.kind(), ErrorKind::Timeout);
+    assert_contains_all(&timeout.to_string(), &["the stack on n1 exited with status 1"]);
+
+    lab.fault("pause n2 for 600s").unwrap();
+    assert_eq!(lab.status().unwrap().nodes[1].state, LabNodeState::Paused);
 }
 
 #[needs(Fuse, Namespaces)]

@@ -15,6 +15,32 @@ def test_a_lab_can_have_a_service(uo2cb_lab):
     assert uo2cb_lab.status()["cut"] == [[1, 255], [255, 1]]
 
 
+@pytest.mark.lab("--nodes 1 --service 'echo boot >>$UO2CB_DATA/boots; exec sleep infinity'")
+def test_the_service_is_a_host_like_the_nodes(lab):
+    def boots():
+        return lab.run("service", "sh", "-c", "cat $UO2CB_DATA/boots").stdout
+
+    uo2cb.wait_until(lambda: boots() == "boot\n")
+    lab.pause("service")
+    lab.resume("service")
+    lab.kill("service")
+    lab.start("service")
+    uo2cb.wait_until(lambda: boots() == "boot\n" * 2)
+
+
+@pytest.mark.lab("--nodes 1 -- false")
+class TestCommand:
+    @pytest.mark.lab(["--trace", "--", "sh", "-c", 'echo "$@"; exec sleep infinity', "sh", "--nodes=2", "--mode", "--"])
+    @pytest.mark.parametrize("lab", ["--nodes 2"], indirect=True)
+    def test_the_closest_command_runs_unchanged_at_every_boot(self, lab):
+        def starts():
+            return lab.log().count("n2   | --nodes=2 --mode --\n")
+
+        uo2cb.wait_until(lambda: starts() == 1)
+        lab.fault("kill n2 for 100ms")
+        uo2cb.wait_until(lambda: starts() == 2)
+
+
 @pytest.mark.parametrize("uo2cb_lab", ["--nodes 2 --mode user"], indirect=True)
 def test_run_and_tree_survive_a_restart(uo2cb_lab):
     lab = uo2cb_lab
