@@ -4,7 +4,7 @@
 # root. Usage:
 #
 #     uo2cb lab check -- tools/examples/corosync.sh [OPTION...]
-#     uo2cb lab run N -- tools/examples/corosync.sh [OPTION...]
+#     uo2cb lab up --net namespaces -- tools/examples/corosync.sh [OPTION...]
 #
 # The options are passed to `uo2cb bridge corosync`. The script adds a `--fence-peer` program that kills the lab node,
 # unless you name another, or the policy `wait=TIME`.

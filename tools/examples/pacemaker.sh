@@ -3,7 +3,7 @@
 # ocf:uo2cb:group, and a fence agent that kills lab nodes. Run it as root:
 #
 #     uo2cb lab check -- tools/examples/pacemaker.sh
-#     uo2cb lab run N -- tools/examples/pacemaker.sh
+#     uo2cb lab up --net namespaces -- tools/examples/pacemaker.sh
 set -eu
 region=${UO2CB_REGION:-R}
 UO2CB_LAB=$(realpath "${UO2CB_LAB:-lab}")
