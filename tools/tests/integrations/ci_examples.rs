@@ -190,7 +190,7 @@ fn rust_controls_the_stack_the_service_and_faults() {
     wait_for_log("| serving", 2);
     assert_eq!(stdout_of(lab.command(SERVICE, "uname").arg("-n")), "service\n");
 
-    wait_for_log("the stack on n1 exited", 1);
+    wait_for_log("n1   | uo2cb: the stack has exited", 2);
     let timeout = lab.call("wait agreed R --timeout 10ms").unwrap_err();
     assert_eq!(timeout.kind(), ErrorKind::Timeout);
     assert_contains_all(&timeout.to_string(), &["the stack on n1 exited with status 1"]);
@@ -320,7 +320,7 @@ fn missing_stack_fails_its_test_immediately() {
         env.write(name, env.ok(&format!("examples ci/{name}")));
     }
     let stdout = stdout_of(env.external(PYTHON).args(&PYTEST[1..]).env("PATH", env.search_path()));
-    assert_contains_all(&stdout, &["the stack is missing or not executable", "= 1 failed in "]);
+    assert_contains_all(&stdout, &["stack.py: No such file or directory", "= 1 error in "]);
 }
 
 /// The commands with which the GitHub job, the GitLab job or their page tests a project.

@@ -132,11 +132,33 @@ def test_unused_fault_and_missing_network_fail_in_the_fallback(pytester, monkeyp
     result.stdout.fnmatch_lines(["*UnsupportedError*no network namespaces*", "*mkdir:misspelled=EIO*never injected*"])
 
 
+def test_a_crash_before_the_join_is_reported(pytester):
+    pytester.makepyfile(
+        """
+        import pytest, uo2cb
+
+        pytestmark = pytest.mark.lab(["--nodes", "1", "--", "sh", "-c", "mkdir /run/once && exit 1; exec sleep 1000"])
+
+        def test_never_joins(lab):
+            uo2cb.wait_until(lambda: "File exists" in lab.log())
+
+        def test_joins(lab):
+            test_never_joins(lab)
+            cluster = lab.tree(1) / "cluster/c"
+            (cluster / "heartbeat/R/n1").symlink_to(cluster / "node/n1")
+        """
+    )
+    result = pytester.runpytest_subprocess()
+    result.assert_outcomes(passed=1, failed=1, warnings=1)
+    result.stdout.fnmatch_lines(["INCONCLUSIVE  the stack on n1 exited with status 1*", "*Warning: the stack on n1*"])
+
+
 def test_a_timeout_names_the_crash_of_a_stack(tmp_path):
     lab = uo2cb.Lab(ONE_NODE, tmp_path / "lab")
     try:
         subprocess.run(lab.command(1, "false", log=True), check=False)
-        with pytest.raises(uo2cb.WaitTimeoutError, match="the stack on n1 exited with status 1"):
+        with pytest.raises(uo2cb.WaitTimeoutError, match="the stack on n1 exited with status 1") as timeout:
             lab.wait_agreed(0.1)
+        assert str(timeout.value).count("the stack on n1") == 1
     finally:
         lab.close()
