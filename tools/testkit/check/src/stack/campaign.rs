@@ -25,7 +25,7 @@ use super::context::StackContext;
 use super::fault_type::FaultType;
 use super::generating::action_trials::selected_effects;
 use super::generating::trial_timing::Timings;
-use super::generating::{generator, numbered_steps};
+use super::generating::{generator, numbered_steps, seed};
 use super::minimizing::shrink::{Failure, shrink};
 use super::minimizing::shrink_report::{MinimizedRun, RACE_REPEATS, write_timelines};
 use super::outcome::{RequestKind, Run, RunOutcome};
@@ -516,7 +516,7 @@ impl Campaign<'_> {
         };
         let final_kill = match &config.replay {
             Some(schedule) => schedule.final_kill,
-            None => generator::final_kill(seed, config.nodes),
+            None => seed::final_kill(seed, config.nodes),
         };
         let timings = match &config.replay {
             Some(_) => Timings::new(),
@@ -532,7 +532,7 @@ impl Campaign<'_> {
             final_kill,
             dir: self.check.common.output.join(dir),
             is_exact: chosen_steps.is_some(),
-            idle_time: generator::schedule_length(self.check.detection_time()),
+            idle_time: seed::schedule_length(self.check.detection_time()),
             keep: true,
             ..Run::default()
         }

@@ -21,8 +21,8 @@ use uo2cb_sys::escape::{escape_path, strip_errno};
 use super::config::{DEFAULT_SEED, MAX_NODES, MAX_REGIONS};
 use super::fault_type::EFFECTS;
 use super::fault_type::FaultType;
-use super::generating::generator;
 use super::generating::mount_generator::region_name;
+use super::generating::seed;
 use super::schedule::{PERMANENT, Schedule};
 use crate::lab::artifact_paths::SCHEDULE_MAGIC;
 
@@ -228,7 +228,7 @@ impl Schedule {
             return Err(format!("a line `{SCHEDULE_MAGIC} ...` must precede the steps"));
         }
         if !seen.contains(&"final-kill") {
-            schedule.final_kill = generator::final_kill(schedule.seed, schedule.nodes);
+            schedule.final_kill = seed::final_kill(schedule.seed, schedule.nodes);
         }
         if schedule.final_kill > schedule.nodes {
             return Err(format!("final-kill must be a node from n1 to n{}", schedule.nodes));
@@ -456,7 +456,7 @@ impl Schedule {
 mod tests {
     use super::super::config::StackConfig;
     use super::*;
-    use crate::stack::generating::variants;
+    use crate::stack::generating::{generator, variants};
     use uo2cb_lab::actions::is_repeated_delay;
 
     const HEADER: &str = "uo2cb-schedule 1\nnodes 3\nregions 1\nseed 7\ndetection-time 2s\nfinal-kill n2\n";
@@ -507,7 +507,7 @@ mod tests {
 
     #[test]
     fn missing_settings_have_the_defaults_of_the_check() {
-        let final_kill = |seed, nodes| format!("final-kill n{}", generator::final_kill(seed, nodes));
+        let final_kill = |seed, nodes| format!("final-kill n{}", seed::final_kill(seed, nodes));
         for (typed, complete) in [
             ("1s kill n3 for 1s", format!("nodes 3\nregions 0\nseed 1\n{}", final_kill(1, 3))),
             ("1s mount n1 V2\n2s mount n1 V1", format!("nodes 3\nregions 2\nseed 1\n{}", final_kill(1, 3))),

@@ -12,7 +12,7 @@ use super::Campaign;
 use crate::output_dir::owned_files;
 use crate::stack::config::REPRODUCER_DIR;
 use crate::stack::fault_type::FaultType;
-use crate::stack::generating::generator;
+use crate::stack::generating::seed;
 use crate::stack::minimizing::shrink::Failure;
 use crate::stack::outcome::Run;
 use crate::stack::reporting::coverage::Exercised;
@@ -95,7 +95,7 @@ impl Campaign<'_> {
                 final_kill: *final_kill,
                 dir: self.check.common.output.join(name),
                 is_exact: true,
-                idle_time: generator::schedule_length(self.check.detection_time()),
+                idle_time: seed::schedule_length(self.check.detection_time()),
                 reproducer_runs: Some(runs),
                 unminimized_file: unminimized_file.clone(),
                 keep: true,

@@ -10,9 +10,9 @@ use std::time::Duration;
 
 use uo2cb_protocol::{Fault, FaultKind, make};
 
-use super::action_trials::{ARMING_TIME, QUICK_REBOOT, SEEDS_PER_TABLE, Trial, step};
 use super::episodes::fence_delay;
-use super::generator::final_kill;
+use super::seed::{SEEDS_PER_TABLE, final_kill, table_index};
+use super::trial::{ARMING_TIME, QUICK_REBOOT, Trial, step};
 use super::trial_timing::{MARGIN, Timing, reaction_limit};
 use crate::stack::config::StackConfig;
 use crate::stack::fault_type::{FaultType, Severity};
@@ -67,11 +67,6 @@ fn entry(seed: u64, config: &StackConfig) -> Option<(FaultType, Situation)> {
         .into_iter()
         .filter(|(device, situation)| config.allows_extra(*device) && is_allowed(*situation));
     entries.cycle().nth(index)
-}
-
-/// The position of `seed` among [`SEEDS_PER_TABLE`] consecutive seeds.
-pub(crate) fn table_index(seed: u64) -> usize {
-    (seed.wrapping_sub(1) % SEEDS_PER_TABLE) as usize
 }
 
 fn splits_into_groups(config: &StackConfig) -> bool {

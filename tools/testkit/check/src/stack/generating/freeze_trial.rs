@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use uo2cb_lab::rpc::ScheduledFault;
 
-use super::action_trials::{ARMING_TIME, Trial, step};
-use super::device_trials::table_index;
+use super::seed::table_index;
 use super::service_faults::cuts_off;
+use super::trial::{ARMING_TIME, Trial, step};
 use super::trial_timing::reaction_limit;
 use crate::stack::config::StackConfig;
 use crate::stack::fault_type::FaultType;

@@ -9,6 +9,8 @@ pub(super) mod freeze_trial;
 pub(super) mod generator;
 pub(super) mod mount_generator;
 pub(super) mod numbered_steps;
+pub(super) mod seed;
 pub(super) mod service_faults;
+pub(super) mod trial;
 pub(super) mod trial_timing;
 pub(super) mod variants;

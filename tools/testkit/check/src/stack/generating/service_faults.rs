@@ -6,11 +6,11 @@ use std::time::Duration;
 use uo2cb_lab::rpc::ScheduledFault;
 use uo2cb_protocol::{Fault, SERVICE};
 
-use super::action_trials::{ARMING_TIME, Trial, step};
 use super::fault_numbers::FIRST_SERVICE_CUT;
-use super::generator::{
+use super::seed::{
     Part, draw_duration, entry_for_seed, final_kill, omits_basic_faults, schedule_length, sequence,
 };
+use super::trial::{ARMING_TIME, Trial, step};
 use super::trial_timing::reaction_limit;
 use crate::stack::config::StackConfig;
 use crate::stack::fault_type::{FaultType, Severity};

@@ -10,9 +10,9 @@ use uo2cb_protocol::{StackRule, Violation};
 
 use crate::stack::config::StackConfig;
 use crate::stack::fault_type::FaultType;
-use crate::stack::generating::action_trials::QUICK_REBOOT;
 use crate::stack::generating::call_faults::peer_link_delay;
 use crate::stack::generating::fault_numbers;
+use crate::stack::generating::trial::QUICK_REBOOT;
 use crate::stack::generating::variants::on_one_node;
 use crate::stack::schedule::shift_to_start;
 

@@ -11,7 +11,7 @@ use uo2cb_protocol::{ActionCoverage, FaultKind, Latency, MountProbe, make};
 
 use crate::stack::actions::Combination;
 use crate::stack::fault_type::FaultType;
-use crate::stack::generating::action_trials::SEEDS_PER_TABLE;
+use crate::stack::generating::seed::SEEDS_PER_TABLE;
 use crate::stack::outcome::{RequestKind, RunOutcome};
 use crate::stack::running::isolation::{self, Isolation};
 use crate::stack::schedule::PERMANENT;
