@@ -12,6 +12,8 @@ use uo2cb_sys::psi::cpu_stall_time;
 
 use super::Runner;
 use crate::stack::config::REGION;
+use crate::stack::fault_type::FaultType;
+use crate::stack::generating::trial_timing::MARGIN;
 use crate::stack::outcome::RunOutcome;
 use crate::stack::running::isolation::Isolation;
 use crate::stack::schedule::{is_disturbance, is_fault, may_affect};
@@ -165,9 +167,11 @@ fn excuse<'a>(fence: &Fence, steps: impl Iterator<Item = &'a Fault>) -> Excuse {
     excuse
 }
 
-/// Returns the fences that targeted a healthy node, each with its time since the start of the run. A node is
-/// healthy if no fault or other fence affected it within `grace_period` before the fence. A node may also fence
-/// itself if too few of the `nodes` are healthy for a quorum.
+/// Returns the fences that targeted a healthy node, each with its time since the start of the run. A node is healthy if
+/// no fault or other fence set it apart within `grace_period` before the fence was requested.
+///
+/// A node cannot tell whether a fault has hit its peers too, so any fault lets it fence itself. It may also do so if
+/// too few of the `nodes` are unaffected for a quorum.
 pub(super) fn unprovoked_fences(
     outcome: &RunOutcome,
     fences: &[Fence],
@@ -177,28 +181,98 @@ pub(super) fn unprovoked_fences(
     let offset_of = |fence: &Fence| fence.time.unix().saturating_sub(outcome.start_time);
     let mut unprovoked = Vec::new();
     for fence in fences {
-        let time = offset_of(fence);
-        let is_recent = |begin: Duration, end: Duration| begin <= time && end + grace_period > time;
+        let time = offset_of(request_for(outcome, fence));
+        let begun = outcome.steps.iter().filter(|(begin, step)| is_fault(&step.fault) && *begin <= time);
+        let (common, others): (Vec<_>, Vec<_>) = begun.partition(|(begin, step)| {
+            fence.by != fence.node && has_hit_all_alike(outcome, *begin, step, nodes, time)
+        });
+
+        // A stack may be unable to act during a common fault, and then finishes what it had begun before.
+        let mut since = time;
+        for (begin, step) in common {
+            if *begin + step.duration + grace_period > time {
+                let formed = outcome.recoveries().filter(|recovery| recovery <= begin).max();
+                since = since.min(formed.map_or(*begin, |formed| (formed + grace_period).max(*begin)));
+            }
+        }
+        let is_recent = |end: Duration| end + grace_period > since;
 
         let is_healthy = |node: &u8| {
-            let follows_fault = outcome.steps.iter().any(|(begin, step)| {
-                is_fault(&step.fault)
-                    && may_affect(&step.fault, *node)
-                    && is_recent(*begin, end_of_effect(outcome, *begin, step))
+            let follows_fault = others.iter().any(|(begin, step)| {
+                may_affect(&step.fault, *node) && is_recent(end_of_effect(outcome, *begin, step))
             });
-            let follows_fence = fences.iter().any(|other| {
-                other.node == *node
-                    && other.time < fence.time
-                    && is_recent(offset_of(other), offset_of(other))
-            });
+            let follows_fence = fences
+                .iter()
+                .any(|other| other.node == *node && other.time < fence.time && is_recent(offset_of(other)));
             !follows_fault && !follows_fence
         };
         let has_quorum = || (1..=nodes).filter(is_healthy).count() > usize::from(nodes / 2);
         if is_healthy(&fence.node) && (fence.by != fence.node || has_quorum()) {
-            unprovoked.push((time, fence.clone()));
+            unprovoked.push((offset_of(fence), fence.clone()));
         }
     }
     unprovoked
+}
+
+/// The request that has led to `fence`. A slow device carries it out long after the stack has decided.
+fn request_for<'a>(outcome: &'a RunOutcome, fence: &'a Fence) -> &'a Fence {
+    let is_request = |request: &&Fence| {
+        (request.by, request.node, request.booted) == (fence.by, fence.node, fence.booted)
+            && request.time <= fence.time
+    };
+    outcome.fence_requests.iter().find(is_request).unwrap_or(fence)
+}
+
+/// What a fault does to each node that it concerns.
+#[derive(Clone, Copy, PartialEq)]
+enum Effect {
+    Frozen,
+    Isolated,
+    WithoutService,
+    SlowService,
+}
+
+impl Effect {
+    /// Returns `None` for a fault that sets nodes apart even if all of them have it, as a random loss does.
+    fn of(fault: &Fault) -> Option<Self> {
+        let is_of_service = fault.names_service();
+        match FaultType::of(fault)? {
+            FaultType::Jitter | FaultType::PartitionGroups => None,
+            FaultType::Loss if fault.ppm < Some(1_000_000) => None,
+            FaultType::Delay if is_of_service => Some(Self::SlowService),
+            _ if is_of_service => Some(Self::WithoutService),
+            FaultType::Pause | FaultType::HangStack => Some(Self::Frozen),
+            FaultType::Partition => Some(Self::Isolated),
+            _ => None,
+        }
+    }
+}
+
+/// Whether all nodes have had the effect of `step`, from its `begin` to its end, and could hear each other again at the
+/// time `now`.
+fn has_hit_all_alike(
+    outcome: &RunOutcome,
+    begin: Duration,
+    step: &ScheduledFault,
+    nodes: u8,
+    now: Duration,
+) -> bool {
+    let Some(effect) = Effect::of(&step.fault) else { return false };
+    let end = begin + step.duration;
+    if matches!(effect, Effect::Frozen | Effect::Isolated) && now + MARGIN < end {
+        return false;
+    }
+
+    (1..=nodes).all(|node| {
+        outcome.steps.iter().any(|(other_begin, other)| {
+            let duration =
+                if effect == Effect::Frozen { outcome.actual_duration(other, nodes) } else { other.duration };
+            other.fault.concerns(node)
+                && Effect::of(&other.fault) == Some(effect)
+                && *other_begin <= begin + MARGIN
+                && *other_begin + duration + MARGIN >= end
+        })
+    })
 }
 
 /// The time at which a fault that took effect at `begin` has ended. A fault at an action has no planned end.
@@ -314,6 +388,69 @@ mod tests {
         // n3 has a quorum again once n2 has recovered.
         assert_eq!(unprovoked(&[fence(3, 3, 14_999)]), [0; 0]);
         assert_eq!(unprovoked(&[fence(3, 3, 15_000)]), [15_000]);
+    }
+
+    const FREEZE: &str = "20s pause n1 for 8s\n20.1s hang-stack n2 for 8s\n20s pause n3 for 8s";
+
+    fn is_unprovoked(outcome: &RunOutcome, fence: Fence) -> bool {
+        !unprovoked_fences(outcome, &[fence], 3, ms(10_000)).is_empty()
+    }
+
+    #[test]
+    fn a_fault_on_all_nodes_excuses_only_the_fence_of_the_own_node() {
+        let on_each = |step: &str| ["n1", "n2", "n3"].map(|node| step.replace("NODE", node)).join("\n");
+        for schedule in [
+            FREEZE,
+            "20s partition service for 8s",
+            "20s partition service for 60s",
+            "20s partition-in service for 8s",
+            "20s loss service 100% for 8s",
+            "20s delay service 3s for 8s",
+            "20s partition service for 8s\n21s partition-pair n2 service for 2s",
+            "19s fence-fails for 8s\n20s partition service for 8s",
+            "19s pause n3 for 1s\n20s partition service for 8s",
+            &on_each("20s partition-pair NODE service for 8s"),
+            &on_each("20s partition NODE for 8s"),
+        ] {
+            let outcome = history(&steps(schedule));
+
+            assert!(is_unprovoked(&outcome, fence(1, 2, 28_050)), "a peer's fence after {schedule}");
+            assert!(!is_unprovoked(&outcome, fence(2, 2, 28_050)), "a self-fence after {schedule}");
+        }
+    }
+
+    #[test]
+    fn a_fault_that_sets_the_victim_apart_excuses_a_fence_beside_a_common_one() {
+        for schedule in [
+            "20s pause n1 for 8s\n20s pause n2 for 8s",
+            "20s pause n1 for 5s\n20s pause n2 for 8s\n20s pause n3 for 8s",
+            "17s pause n2 for 11s\n20s pause n1 for 8s\n20s pause n3 for 8s",
+            "20s partition n1 for 9s\n20s partition n2 for 9s\n20s partition n3 for 9s",
+            "20s partition-pair n1 service for 8s\n20s pause n2 for 8s\n20s pause n3 for 8s",
+            "20s partition service for 5s\n21s partition-pair n2 service for 7s",
+            "20s partition service for 8s\n21s kill-stack n2",
+            "20s loss service 70% for 8s",
+            // The stack could not act on the pause until the service was back.
+            "1s pause n2 for 3s\n3s partition service for 25s",
+            &format!("{FREEZE}\n21s kill n1 for 1s"),
+        ] {
+            assert!(!is_unprovoked(&history(&steps(schedule)), fence(1, 2, 28_050)), "{schedule}");
+        }
+
+        let recovered = history(&steps("1s pause n2 for 3s\n5s recover\n6s partition service for 22s"));
+        assert!(is_unprovoked(&recovered, fence(1, 2, 28_050)));
+    }
+
+    #[test]
+    fn a_slow_fence_is_judged_at_its_request() {
+        let schedule = steps("0s fence-slow 20s for 40s\n1s pause n2 for 3s\n30s pause n2 for 3s");
+        for (requested, expected) in [(3_000, false), (15_000, true)] {
+            let request = fence(1, 2, requested);
+            let kill = Fence { booted: request.booted, ..fence(1, 2, requested + 20_000) };
+            let outcome = RunOutcome { fence_requests: vec![request], ..history(&schedule) };
+
+            assert_eq!(is_unprovoked(&outcome, kill), expected, "requested at {requested} ms");
+        }
     }
 
     #[test]
