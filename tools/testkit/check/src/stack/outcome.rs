@@ -1,6 +1,7 @@
 //! The input and the result of one run of the stack check.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -136,6 +137,9 @@ pub(super) struct RunOutcome {
     pub(super) unprovoked_fences: Vec<(Duration, Fence)>,
     /// The warnings of crashes before a join, each with its time relative to the start of the run.
     pub(super) early_crashes: Vec<(Duration, String)>,
+    /// The periods in which a node was no member of the region, after the cluster had formed. The times are relative to
+    /// the start of the run, and an unfinished period ends at `Duration::MAX`.
+    pub(super) absences: BTreeMap<u8, Vec<Range<Duration>>>,
     /// The fence loop of which the check has warned, with its time relative to the start of the run.
     pub(super) fence_loop: Option<(Duration, String)>,
     /// The measured failure detection time, from a node's death until all peers had removed their symlinks
@@ -183,6 +187,21 @@ impl RunOutcome {
         let time = Time::from(time).unix().saturating_sub(self.start_time);
         let last_recovery = self.recoveries().max().unwrap_or_default();
         self.steps.push((time.max(last_recovery), step));
+    }
+
+    /// Begins or ends an [absence](Self::absences) at the Unix time `time`, if the host's state has changed.
+    pub(super) fn record_presence(&mut self, host: u8, is_present: bool, time: Duration) {
+        let time = time.saturating_sub(self.start_time);
+        let absences = self.absences.entry(host).or_default();
+        match absences.last_mut().filter(|absence| absence.end == Duration::MAX) {
+            Some(absence) if is_present => absence.end = time,
+            None if !is_present => absences.push(time..Duration::MAX),
+            _ => {}
+        }
+    }
+
+    pub(super) fn absences_of(&self, host: u8) -> &[Range<Duration>] {
+        self.absences.get(&host).map_or(&[], Vec::as_slice)
     }
 
     /// The record of a step, if it has taken effect.

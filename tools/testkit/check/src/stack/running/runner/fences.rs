@@ -103,6 +103,7 @@ impl Runner<'_> {
     /// Reports the first fence after the cluster has formed, if neither a fault nor the host can explain it.
     pub(super) fn check_first_fence(&mut self) -> Result<(), CommandError> {
         self.fence_watch.sample();
+        self.record_absences();
         if self.fence_watch.is_over || self.outcome.killed_permanently {
             return Ok(());
         }
@@ -129,6 +130,15 @@ impl Runner<'_> {
                 let text = format!("n{by} fenced {target}, although no fault had been injected");
                 self.report_violation(StackRule::NeedlessFence, by, REGION, text)
             }
+        }
+    }
+
+    fn record_absences(&mut self) {
+        if !self.outcome.started {
+            return;
+        }
+        for node in 1..=self.check.config.nodes {
+            self.outcome.record_presence(node, self.snapshot.members.contains(&node), unix_now(None));
         }
     }
 
@@ -168,7 +178,7 @@ fn excuse<'a>(fence: &Fence, steps: impl Iterator<Item = &'a Fault>) -> Excuse {
 }
 
 /// Returns the fences that targeted a healthy node, each with its time since the start of the run. A node is healthy if
-/// no fault or other fence set it apart within `grace_period` before the fence was requested.
+/// it was a member when the fence was requested, and no fault or other fence had set it apart within `grace_period`.
 ///
 /// A node cannot tell whether a fault has hit its peers too, so any fault lets it fence itself. It may also do so if
 /// too few of the `nodes` are unaffected for a quorum.
@@ -204,7 +214,9 @@ pub(super) fn unprovoked_fences(
             let follows_fence = fences
                 .iter()
                 .any(|other| other.node == *node && other.time < fence.time && is_recent(offset_of(other)));
-            !follows_fault && !follows_fence
+            // A node that has given up the region needs a fence, however long the stack must wait for one.
+            let is_absent = outcome.absences_of(*node).iter().any(|absence| absence.contains(&time));
+            !follows_fault && !follows_fence && !is_absent
         };
         let has_quorum = || (1..=nodes).filter(is_healthy).count() > usize::from(nodes / 2);
         if is_healthy(&fence.node) && (fence.by != fence.node || has_quorum()) {
@@ -439,6 +451,19 @@ mod tests {
 
         let recovered = history(&steps("1s pause n2 for 3s\n5s recover\n6s partition service for 22s"));
         assert!(is_unprovoked(&recovered, fence(1, 2, 28_050)));
+    }
+
+    #[test]
+    fn a_node_is_not_healthy_until_it_has_rejoined() {
+        let mut outcome = history(&steps("0s fence-fails for 40s\n1s kill-stack n2"));
+        for (at, is_member) in [(0, true), (1_200, false), (30_000, false), (50_000, true), (55_000, true)] {
+            outcome.record_presence(2, is_member, START + ms(at));
+        }
+
+        assert!(!is_unprovoked(&outcome, fence(1, 2, 49_999)));
+        assert!(!is_unprovoked(&outcome, fence(2, 2, 49_999)));
+        assert!(is_unprovoked(&outcome, fence(2, 1, 49_999)));
+        assert!(is_unprovoked(&outcome, fence(1, 2, 50_000)));
     }
 
     #[test]
