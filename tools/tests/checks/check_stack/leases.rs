@@ -28,6 +28,15 @@ fn a_stack_may_replace_its_lease() {
     check_freeze("return True", "120s", 0);
 }
 
+#[test]
+#[ignore = "host tier: needs python3"]
+fn a_fence_of_the_peer_after_a_freeze_is_a_warning_that_the_last_line_counts() {
+    let report = check_freeze("return ME == 'n2' or fence('n2')", "120s", 0);
+
+    assert_contains_all(&report, &["warning: n1 fenced healthy node n2"]);
+    assert_contains_all(report.lines().last().unwrap(), &["PASS ", "; 1 warning"]);
+}
+
 /// After a boot, this stack needs its peer. So the final kill must not begin until the stack has had time to react.
 #[test]
 #[ignore = "host tier: needs python3"]

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use serde::Serialize;
-use uo2cb_process::{check_stdout, json_line, print_text, set_progress_line};
+use uo2cb_process::{check_stdout, json_line, plural, print_text, set_progress_line};
 use uo2cb_protocol::CheckResult;
 use uo2cb_protocol::verdict::{Evidence, Outcome, Verdict};
 use uo2cb_sys::atomic_file::{Destination, check_output, write_atomically};
@@ -26,6 +26,10 @@ pub(crate) trait JsonResult: Serialize + Default {
 
     fn duration(&self) -> Duration;
 
+    fn warning_count(&self) -> usize {
+        0
+    }
+
     /// `error` is the reason why the check is incomplete or inconclusive.
     fn conclude(&mut self, verdict: Verdict, error: Option<String>);
 }
@@ -35,6 +39,10 @@ impl JsonResult for CheckResult {
 
     fn duration(&self) -> Duration {
         Duration::from_millis(self.ms)
+    }
+
+    fn warning_count(&self) -> usize {
+        self.hints.len()
     }
 
     fn conclude(&mut self, verdict: Verdict, error: Option<String>) {
@@ -71,11 +79,16 @@ impl<J: JsonResult> Summary<J> {
     }
 
     /// The end of the last line, which is all that many users read.
-    fn unavailable_note(&self) -> String {
-        if self.unavailable.is_empty() {
-            return String::new();
+    fn reservations(&self) -> String {
+        let mut text = String::new();
+        let warnings = self.json.warning_count();
+        if warnings > 0 {
+            text += &format!("; {}", plural(warnings, "warning"));
         }
-        format!("; not tested, because unavailable: {}", self.unavailable.join(", "))
+        if !self.unavailable.is_empty() {
+            text += &format!("; not tested, because unavailable: {}", self.unavailable.join(", "));
+        }
+        text
     }
 
     /// `error` is the reason why the check stopped early.
@@ -184,8 +197,8 @@ impl Reporter {
             print_text(&json_line(&summary.json));
         } else if verdict.result() == Outcome::Pass {
             let checked = verdict.checked().join("; ");
-            let unavailable = summary.unavailable_note();
-            self.print(&format!("PASS  no violations in {totals}; checked: {checked}{unavailable}\n"));
+            let reservations = summary.reservations();
+            self.print(&format!("PASS  no violations in {totals}; checked: {checked}{reservations}\n"));
         } else if summary.verdict(None).result() == Outcome::Pass {
             self.print(&format!("stopped early: no violations in {totals}\n"));
         }
@@ -245,7 +258,7 @@ impl Reporter {
                 }
             }
         };
-        let unavailable = summary.unavailable_note();
-        Err(CommandError::with_status(result.exit_status(), format!("{result}: {why}{unavailable}")))
+        let reservations = summary.reservations();
+        Err(CommandError::with_status(result.exit_status(), format!("{result}: {why}{reservations}")))
     }
 }
