@@ -191,6 +191,8 @@ impl Campaign<'_> {
             has_chosen_types: self.check.has_chosen_faults,
             has_workload: config.regions > 0,
             has_service: config.service.is_some(),
+            has_vms: config.vm,
+            has_few_runs: config.seeds().1 < seed::SEEDS_PER_TABLE && config.max_concurrent_faults.is_none(),
             effects: selected_effects(config),
         })
     }

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use uo2cb_lab::actions::Action;
 use uo2cb_lab::rpc::ScheduledFault;
+use uo2cb_process::plural;
 use uo2cb_protocol::verdict::Evidence;
 use uo2cb_protocol::{ActionCoverage, FaultKind, Latency, MountProbe, make};
 
@@ -19,6 +20,8 @@ use crate::stack::schedule_file::format_step;
 
 const NO_QUICK_REBOOT: &str = "no rebooted stack was seen running before a peer had fenced or removed its node; \
     raise the stack's failure timeout above its start time, or use more --runs and fewer --jobs";
+
+const ISOLATION_FAULTS: &[&[FaultType]] = &[&[FaultType::Partition], &[FaultType::FenceSlow]];
 
 /// What must happen for a guideline to be tested.
 enum Needs {
@@ -71,6 +74,9 @@ pub(crate) struct Requested {
     pub(crate) has_chosen_types: bool,
     pub(crate) has_workload: bool,
     pub(crate) has_service: bool,
+    pub(crate) has_vms: bool,
+    /// Whether the check has too few runs to try all `types`, and more runs would.
+    pub(crate) has_few_runs: bool,
     /// The effects of the faults at actions that the seeds try.
     pub(crate) effects: Vec<FaultType>,
 }
@@ -260,16 +266,54 @@ impl Exercised {
         if requested.has_service && !self.has_impaired_service {
             evidence.not_tested("the loss of the service (needs the fault partition-pair or partition)");
         }
+
+        // The gaps that more runs would close share one line.
+        let mut gaps = Vec::new();
         let unused: Vec<_> =
             requested.types.iter().filter(|kind| !self.types.contains(kind)).copied().collect();
         if !unused.is_empty() {
-            let unused = names(&unused, ", ");
-            evidence.not_tested(format!("faults that were not injected or never triggered: {unused}"));
+            gaps.push(format!("faults that were not injected or never triggered: {}", names(&unused, ", ")));
         }
+
+        let mut lines = Vec::new();
+        let mut postponed = Vec::new();
         for (guideline, needs) in &GUIDELINES {
-            if let Some(why) = self.unmet_need(needs, &requested.types) {
-                evidence.not_tested(format!("guideline \"{guideline}\" ({why})"));
+            let Some(why) = self.unmet_need(needs, &requested.types) else { continue };
+            if requested.has_few_runs && self.would_more_runs_meet(needs, requested) {
+                postponed.push(format!("\"{guideline}\""));
+            } else {
+                lines.push(format!("guideline \"{guideline}\" ({why})"));
             }
+        }
+        if !postponed.is_empty() {
+            gaps.push(format!("{}: {}", plural(postponed.len(), "guideline"), postponed.join(", ")));
+        }
+
+        if !gaps.is_empty() {
+            let cause = if requested.has_few_runs { "for lack of --runs, " } else { "" };
+            evidence.not_tested(format!("{cause}{}", gaps.join("; ")));
+        }
+        for line in lines {
+            evidence.not_tested(line);
+        }
+    }
+
+    /// Whether the first [`SEEDS_PER_TABLE`] seeds have what a guideline with these unmet `needs` lacks.
+    fn would_more_runs_meet(&self, needs: &Needs, requested: &Requested) -> bool {
+        let are_selected = |lists: &[&[FaultType]]| {
+            lists.iter().all(|list| list.iter().any(|kind| requested.types.contains(kind)))
+        };
+        match needs {
+            Needs::Faults(lists) => are_selected(lists),
+            Needs::Quorum(lists) if self.nodes < isolation::MIN_NODES => are_selected(lists),
+            Needs::Quorum(_) => !requested.has_vms && are_selected(ISOLATION_FAULTS),
+            // Once the faults have occurred, the cause may be a slow start of the stack.
+            Needs::QuickReboot(lists) => {
+                are_selected(lists) && self.unmet_need(&Needs::Faults(lists), &requested.types).is_some()
+            }
+            Needs::BusyLeave => requested.has_workload,
+            Needs::Freeze => !requested.has_vms && are_selected(&[&[FaultType::Pause, FaultType::HangStack]]),
+            Needs::Survivors => false,
         }
     }
 
@@ -285,10 +329,9 @@ impl Exercised {
             Needs::Quorum(lists) if self.nodes < isolation::MIN_NODES => {
                 self.unmet_need(&Needs::Faults(lists), selected)
             }
-            Needs::Quorum(_) => {
-                let faults = Needs::Faults(&[&[FaultType::Partition], &[FaultType::FenceSlow]]);
-                self.unmet_need(&faults, selected).or_else(|| self.missing_isolations())
-            }
+            Needs::Quorum(_) => self
+                .unmet_need(&Needs::Faults(ISOLATION_FAULTS), selected)
+                .or_else(|| self.missing_isolations()),
             Needs::QuickReboot(lists) => match self.unmet_need(&Needs::Faults(lists), selected) {
                 None if !self.has_quick_reboot() => Some(NO_QUICK_REBOOT.into()),
                 missing_fault => missing_fault,
@@ -383,6 +426,23 @@ mod tests {
 
         let expected = "faults that were not injected or never triggered: renumber";
         assert!(verdict.untested().iter().any(|line| line == expected), "{:?}", verdict.untested());
+    }
+
+    #[test]
+    fn the_gaps_that_more_runs_would_close_share_a_line() {
+        let mut types = FaultType::all(false);
+        types.retain(|kind| *kind != FaultType::Renumber);
+        let requested = Requested { types, has_few_runs: true, ..Requested::default() };
+        let mut exercised = Exercised::default();
+        exercised.add(&RunOutcome { has_checked_survivors: true, ..history(&steps("0s kill n1 for 1s")) }, 3);
+
+        let verdict = verdict(&exercised, &requested);
+
+        let [shared, regions, renumber] = verdict.untested() else { panic!("{:?}", verdict.untested()) };
+        assert!(shared.starts_with("for lack of --runs, faults that were not injected"), "{shared}");
+        assert!(shared.contains("; 9 guidelines: \"Remove a node only"), "{shared}");
+        assert!(regions.contains("needs --regions"), "{regions}");
+        assert!(renumber.ends_with("(needs the fault renumber)"), "{renumber}");
     }
 
     /// The `not tested` line that contains `words`, after runs in which every type of fault took effect.
