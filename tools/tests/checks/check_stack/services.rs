@@ -1,6 +1,6 @@
 //! Stacks that rely on a real server on the lab's service host.
 
-use std::fs;
+use std::fs::{self, File};
 
 use uo2cb_test_support::create_executable;
 
@@ -16,12 +16,19 @@ const SCHEDULE: &str = "uo2cb-schedule 1
     9s recover
     9s partition service for 8s";
 
-#[test]
-#[ignore = "host tier: needs redis-server"]
-fn a_stack_with_leases_on_redis_passes() {
+const REDIS: &str = "redis-server --protected-mode no --appendonly yes --dir $UO2CB_DATA";
+
+fn labs_with_lease_stack() -> Labs {
     let labs = Labs::with_namespaces(User::Current);
     require_file("/usr/bin/redis-server");
     create_executable::script(&labs.path("stack.py"), include_str!("lease_stack.py"));
+    labs
+}
+
+#[test]
+#[ignore = "host tier: needs redis-server"]
+fn a_stack_with_leases_on_redis_passes() {
+    let labs = labs_with_lease_stack();
     labs.write("schedule", SCHEDULE);
 
     // The stack cannot start before its service.
@@ -34,6 +41,25 @@ fn a_stack_with_leases_on_redis_passes() {
         &["Ready to accept connections", "fault: partition service <-> all", "fence: n1 killed"],
     );
     assert_contains_all(&labs.read("check/replay/timeline.html"), &["partition n1 &lt;-&gt; service"]);
+}
+
+#[test]
+#[ignore = "host tier: needs redis-server"]
+fn a_port_on_loopback_is_reported_while_the_check_keeps_waiting() {
+    let labs = labs_with_lease_stack();
+    labs.write("schedule", "uo2cb-schedule 1\nnodes 2\ndetection-time 6s\ntimeout 120s");
+    let service = format!(
+        "redis-server --bind 127.0.0.1 --port 5432 &
+        until grep -q loopback errors; do sleep 0.1; done
+        exec {REDIS}"
+    );
+    let mut check = labs.command("lab check --replay schedule --service");
+    check.args([&service, "--", "./stack.py"]).stderr(File::create(labs.path("errors")).unwrap());
+
+    assert!(check.status().unwrap().success(), "{}", labs.read("errors"));
+
+    let errors = labs.read("errors");
+    assert_eq!(errors.matches("listens only on loopback (127.0.0.1:5432)").count(), 1, "{errors}");
 }
 
 #[test]

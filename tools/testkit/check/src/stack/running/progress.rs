@@ -1,6 +1,6 @@
 //! Shows what a stack check is doing: in one line on a terminal, and in occasional lines in a log.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{IsTerminal, Write, stderr};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -27,6 +27,8 @@ struct State {
     /// The number of runs that `--jobs` would allow to start, but that wait for spare CPU time.
     delayed_runs: usize,
     last_line: Instant,
+    /// The notes that have been printed.
+    notes: BTreeSet<String>,
 }
 
 struct Phase {
@@ -77,6 +79,7 @@ impl Progress {
             fence_loops: BTreeMap::new(),
             delayed_runs: 0,
             last_line: Instant::now(),
+            notes: BTreeSet::new(),
         }))
     }
 
@@ -98,6 +101,14 @@ impl Progress {
 
     pub(crate) fn end_run(&self, run: &Path) {
         self.0.lock().phases.remove(run);
+    }
+
+    /// Prints a line at once, unless another run has printed it.
+    pub(crate) fn note_once(&self, text: &str) {
+        if self.0.lock().notes.insert(text.into()) {
+            set_progress_line("");
+            let _ = writeln!(stderr(), "progress: {text}");
+        }
     }
 
     pub(crate) fn warn_of_fence_loop(&self, run: &Path, fence_loop: &str) {
