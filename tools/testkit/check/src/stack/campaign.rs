@@ -28,7 +28,7 @@ use super::generating::trial_timing::Timings;
 use super::generating::{generator, numbered_steps, seed};
 use super::minimizing::shrink::{Failure, shrink};
 use super::minimizing::shrink_report::{MinimizedRun, RACE_REPEATS, write_timelines};
-use super::outcome::{RequestKind, Run, RunOutcome};
+use super::outcome::{LastPhase, RequestKind, Run, RunOutcome};
 use super::reporting::coverage::Requested;
 use super::reporting::failure_text::{headline, startup_failure};
 use super::reporting::report::{Report, pass_line};
@@ -36,7 +36,7 @@ use super::reporting::repro_script::script;
 use super::reporting::violated_rules::FailedRun;
 use super::running::parallel::execute_runs;
 use super::saved_reproducers::{SavedReproducers, required_runs};
-use super::schedule::Schedule;
+use super::schedule::{Schedule, reboots_service};
 use crate::config::CommonConfig;
 use crate::lab::artifact_paths::{
     FULL_TIMELINE_FILE, MINIMAL_DIR, REPRO_SCRIPT_FILE, SCHEDULE_FILE, TIMELINE_FILE, VIOLATION_FILE,
@@ -146,7 +146,9 @@ impl Campaign<'_> {
             return Ok(());
         }
 
-        let proceed = !needs_measurement || self.measure_detection_time(first, report, &failures)?;
+        let needs_probe = self.plans_service_crash(first, count);
+        let proceed =
+            !needs_measurement && !needs_probe || self.run_first(first, needs_probe, report, &failures)?;
         report.detection_time = self.check.config.detection_time;
 
         report.requested = self.requested(first)?;
@@ -191,23 +193,47 @@ impl Campaign<'_> {
             has_chosen_types: self.check.has_chosen_faults,
             has_workload: config.regions > 0,
             has_service: config.service.is_some(),
+            service_restart_error: self.check.service_restart_error.clone(),
             has_vms: config.vm,
             has_few_runs: config.seeds().1 < seed::SEEDS_PER_TABLE && config.max_concurrent_faults.is_none(),
             effects: selected_effects(config),
         })
     }
 
-    /// Measures the stack's failure detection time in a run without generated faults. Returns false if that
-    /// run already violates a rule.
-    fn measure_detection_time(
+    /// Whether one of the generated schedules crashes the service.
+    fn plans_service_crash(&self, first_seed: u64, count: u64) -> bool {
+        let config = &self.check.config;
+        let has_crash = |index| {
+            self.plan_run(first_seed, index, None).steps.iter().any(|step| reboots_service(&step.fault))
+        };
+        config.service.is_some()
+            && config.replay.is_none()
+            && config.only.is_none()
+            && (0..count.min(seed::SEEDS_PER_TABLE)).any(has_crash)
+    }
+
+    /// Performs a run without generated faults, which measures the stack's failure detection time unless that is known.
+    /// Returns false if that run already violates a rule.
+    fn run_first(
         &mut self,
         first_seed: u64,
+        probes_service_restart: bool,
         report: &mut Report,
         failures: &Sender<Failure>,
     ) -> Result<bool, CommandError> {
-        self.check.progress.set_summary("measuring the stack's failure detection time");
-        let run = Run { idle_time: Duration::ZERO, ..self.plan_run(first_seed, 0, Some(&[])) };
+        let (summary, last_phase) = match self.check.config.detection_time {
+            None => ("measuring the stack's failure detection time", LastPhase::FinalKill),
+            Some(_) => ("testing whether the service can start twice", LastPhase::Recovery),
+        };
+        self.check.progress.set_summary(summary);
+        let run = Run {
+            idle_time: Duration::ZERO,
+            last_phase,
+            probes_service_restart,
+            ..self.plan_run(first_seed, 0, Some(&[]))
+        };
 
+        let mut service_restart_error = None;
         let mut detection_time = None;
         let mut violated = false;
         execute_runs(
@@ -218,15 +244,17 @@ impl Campaign<'_> {
             || {},
             |run, outcome| {
                 detection_time = outcome.detection_time;
+                service_restart_error.clone_from(&outcome.service_restart_error);
                 violated = !outcome.violations.is_empty();
                 if violated { self.record_outcome(&run, &outcome, report, failures) } else { Ok(()) }
             },
         )?;
 
-        // Round up to tenths of a second, so that the value in use equals the printed value.
-        self.check.config.detection_time =
-            detection_time.map(|time| Duration::from_millis((time.as_millis() as u64).next_multiple_of(100)));
-        if let Some(detection_time) = self.check.config.detection_time {
+        self.check.service_restart_error = service_restart_error;
+        if let Some(time) = detection_time {
+            // Round up to tenths of a second, so that the value in use equals the printed value.
+            let detection_time = Duration::from_millis((time.as_millis() as u64).next_multiple_of(100));
+            self.check.config.detection_time = Some(detection_time);
             let text = format!("measured failure detection time: {:.1} s\n", detection_time.as_secs_f64());
             self.reporter.print_if_noninteractive(&text);
         }
@@ -512,10 +540,13 @@ impl Campaign<'_> {
         let repetition = if config.repeats() { index } else { 0 };
         let seed = first_seed.wrapping_add(index - repetition);
 
-        let steps = match chosen_steps {
+        let mut steps = match chosen_steps {
             Some(steps) => steps.to_vec(),
             None => generator::plan(seed, config, self.check.detection_time()),
         };
+        if self.check.service_restart_error.is_some() {
+            steps.retain(|step| !reboots_service(&step.fault));
+        }
         let final_kill = match &config.replay {
             Some(schedule) => schedule.final_kill,
             None => seed::final_kill(seed, config.nodes),

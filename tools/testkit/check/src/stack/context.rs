@@ -46,6 +46,8 @@ pub(super) struct StackContext<'a> {
     pub(super) cancel: &'a Cancel,
     /// The nodes share the host's network because network namespaces are unavailable.
     pub(super) loopback: bool,
+    /// Why the service's command cannot start a second time. The seeds then omit its crashes.
+    pub(super) service_restart_error: Option<String>,
     /// The violated rules for which the check searches a reproducer.
     pub(super) minimized_rules: Arc<Mutex<Vec<StackRule>>>,
 }
@@ -72,6 +74,7 @@ impl<'a> StackContext<'a> {
             progress: Progress::new().into(),
             cancel,
             loopback: false,
+            service_restart_error: None,
             minimized_rules: Arc::default(),
         }
     }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use uo2cb_lab::actions::is_repeated_delay;
 use uo2cb_lab::rpc::{Fence, ScheduledFault, affected_links};
-use uo2cb_protocol::{Fault, FaultKind, Time, Violation};
+use uo2cb_protocol::{Fault, FaultKind, SERVICE, Time, Violation};
 use uo2cb_sys::error::CommandError;
 use uo2cb_timeline::RecordedFault;
 
@@ -36,6 +36,8 @@ pub(super) struct Run {
     pub(super) reproducer_runs: Option<u64>,
     /// The file of that reproducer, if it has never been minimized.
     pub(super) unminimized_file: Option<PathBuf>,
+    /// Whether to find out, after the last phase, if the service can start a second time.
+    pub(super) probes_service_restart: bool,
     /// Whether a run that fails or warns keeps its directory and gets a timeline. If this is false, a failed run leaves
     /// only its logs, and the caller must [`clear`](crate::output_dir::owned_files::clear) them.
     pub(super) keep: bool,
@@ -137,8 +139,9 @@ pub(super) struct RunOutcome {
     pub(super) unprovoked_fences: Vec<(Duration, Fence)>,
     /// The warnings of crashes before a join, each with its time relative to the start of the run.
     pub(super) early_crashes: Vec<(Duration, String)>,
-    /// The periods in which a node was no member of the region, after the cluster had formed. The times are relative to
-    /// the start of the run, and an unfinished period ends at `Duration::MAX`.
+    /// The periods in which a node was no member of the region, after the cluster had formed. The service is absent
+    /// from a crash until it has opened a port again. The times are relative to the start of the run, and an unfinished
+    /// period ends at `Duration::MAX`.
     pub(super) absences: BTreeMap<u8, Vec<Range<Duration>>>,
     /// The fence loop of which the check has warned, with its time relative to the start of the run.
     pub(super) fence_loop: Option<(Duration, String)>,
@@ -170,6 +173,8 @@ pub(super) struct RunOutcome {
     pub(super) hung_since: Option<Duration>,
     /// The longest time for which the stack was idle before it made progress towards a goal.
     pub(super) longest_idle_time: Duration,
+    /// What the [probe](Run::probes_service_restart) of the service has found.
+    pub(super) service_restart_error: Option<String>,
     /// The regions that had a member.
     pub(super) regions: BTreeSet<String>,
 }
@@ -202,6 +207,10 @@ impl RunOutcome {
 
     pub(super) fn absences_of(&self, host: u8) -> &[Range<Duration>] {
         self.absences.get(&host).map_or(&[], Vec::as_slice)
+    }
+
+    pub(super) fn is_service_absent(&self) -> bool {
+        self.absences_of(SERVICE).last().is_some_and(|absence| absence.end == Duration::MAX)
     }
 
     /// The record of a step, if it has taken effect.

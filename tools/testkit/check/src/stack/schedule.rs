@@ -86,6 +86,11 @@ pub(super) fn is_disturbance(step: &Fault) -> bool {
     is_fault(step) && !is_repeated_delay(step) && step.kind != FaultKind::Renumber
 }
 
+/// Whether a step ends the service, which boots again afterwards.
+pub(super) fn reboots_service(step: &Fault) -> bool {
+    step.names_service() && matches!(step.kind, FaultKind::Kill | FaultKind::Stop)
+}
+
 /// Whether a step names `node`, or may hit it.
 pub(super) fn may_affect(step: &Fault, node: u8) -> bool {
     step.concerns(node) || is_interruption(step) && step.target.node.is_none()

@@ -20,7 +20,7 @@ use std::time::Duration;
 
 use uo2cb_lab::actions::is_repeated_delay;
 use uo2cb_lab::rpc::ScheduledFault;
-use uo2cb_protocol::FaultKind;
+use uo2cb_protocol::{FaultKind, SERVICE};
 
 use crate::stack::generating::call_faults::{RACY_POINTS, all_delays};
 use crate::stack::generating::variants::{on_one_node, staggered};
@@ -353,7 +353,8 @@ pub(crate) fn delayed_sets(steps: &[ScheduledFault], detection_time: Duration) -
     let delays = all_delays(detection_time);
     let undelayed = select(steps, |step| !is_delay(step));
     let in_order = shift_to_start(undelayed.iter().map(|step| staggered(step, detection_time)).collect());
-    let nodes: BTreeSet<_> = undelayed.iter().filter_map(|step| step.fault.target.node).collect();
+    let mut nodes: BTreeSet<_> = undelayed.iter().filter_map(|step| step.fault.target.node).collect();
+    nodes.remove(&SERVICE);
 
     let mut sets = Vec::new();
     for (point, delay) in delays.iter().enumerate() {
@@ -435,5 +436,15 @@ mod tests {
             }
             assert!(steps.len() <= 5, "seed {seed}: {} steps are left", steps.len());
         }
+    }
+
+    #[test]
+    fn no_delay_is_tried_on_the_service() {
+        let steps = crate::stack::test_history::steps("0s kill service for 1s\n0s kill n1 for 1s");
+
+        let delays = select(&delayed_sets(&steps, Duration::from_secs(2)).concat(), is_delay);
+
+        let nodes: BTreeSet<_> = delays.iter().filter_map(|step| step.fault.target.node).collect();
+        assert_eq!(nodes, [1].into());
     }
 }

@@ -74,6 +74,8 @@ pub(crate) struct Requested {
     pub(crate) has_chosen_types: bool,
     pub(crate) has_workload: bool,
     pub(crate) has_service: bool,
+    /// Why the seeds do not crash the service.
+    pub(crate) service_restart_error: Option<String>,
     pub(crate) has_vms: bool,
     /// Whether the check has too few runs to try all `types`, and more runs would.
     pub(crate) has_few_runs: bool,
@@ -99,6 +101,8 @@ pub(crate) struct Exercised {
     has_checked_survivors: bool,
     has_frozen_all_nodes: bool,
     has_impaired_service: bool,
+    /// The types of the faults on the service's host.
+    service_types: BTreeSet<FaultType>,
     /// The size of the cluster.
     nodes: u8,
     /// The nodes whose isolation has made the stack ask for a fence.
@@ -113,6 +117,12 @@ impl Exercised {
         for step in outcome.real_faults() {
             self.faults.insert(step.number);
             self.has_impaired_service |= step.fault.names_service();
+            // Such a fault tests none of the guidelines that need its type.
+            if step.fault.names_service() && !step.fault.is_of_network() {
+                self.service_types.extend(FaultType::of(&step.fault));
+                self.finished.insert(step.number);
+                continue;
+            }
             if outcome.unfinished_restarts.contains(&step.number) {
                 continue;
             }
@@ -276,6 +286,21 @@ impl Exercised {
         }
 
         let mut lines = Vec::new();
+        for (kind, subject) in
+            [(FaultType::Kill, "a crash of the service"), (FaultType::Pause, "a pause of the service")]
+        {
+            if !requested.has_service || self.service_types.contains(&kind) {
+                continue;
+            }
+            match &requested.service_restart_error {
+                Some(why) if kind == FaultType::Kill => {
+                    lines.push(format!("{subject}, because its command cannot start twice: {why}"));
+                }
+                _ if requested.types.contains(&kind) => gaps.push(subject.into()),
+                _ => lines.push(format!("{subject} (needs the fault {})", kind.name())),
+            }
+        }
+
         let mut postponed = Vec::new();
         for (guideline, needs) in &GUIDELINES {
             let Some(why) = self.unmet_need(needs, &requested.types) else { continue };
@@ -443,6 +468,34 @@ mod tests {
         assert!(shared.contains("; 9 guidelines: \"Remove a node only"), "{shared}");
         assert!(regions.contains("needs --regions"), "{regions}");
         assert!(renumber.ends_with("(needs the fault renumber)"), "{renumber}");
+    }
+
+    #[test]
+    fn a_fault_of_the_service_and_one_of_a_node_do_not_stand_for_each_other() {
+        let untested = |step, service_restart_error| {
+            let types = vec![FaultType::Kill];
+            let requested =
+                Requested { types, has_service: true, service_restart_error, ..Requested::default() };
+            let mut exercised = Exercised::default();
+            exercised.add(&history(&steps(step)), 3);
+            verdict(&exercised, &requested).untested().join("\n")
+        };
+
+        let text = untested("0s kill service for 1s", None);
+        assert!(
+            text.contains("never triggered: kill\na pause of the service (needs the fault pause)"),
+            "{text}"
+        );
+        assert!(!text.contains("a crash of the service"), "{text}");
+
+        let text = untested("0s kill n1 for 1s", None);
+        assert!(text.contains("\na crash of the service\n"), "{text}");
+
+        let text = untested("0s kill n1 for 1s", Some("not empty".into()));
+        assert!(
+            text.contains("a crash of the service, because its command cannot start twice: not empty"),
+            "{text}"
+        );
     }
 
     /// The `not tested` line that contains `words`, after runs in which every type of fault took effect.

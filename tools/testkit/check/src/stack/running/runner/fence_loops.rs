@@ -36,6 +36,7 @@ impl Runner<'_> {
     pub(super) fn check_fence_loops(&mut self) -> Result<(), CommandError> {
         let now = unix_now(None);
         let is_disturbed = self.is_holding()
+            || self.outcome.is_service_absent()
             || self
                 .active_steps()
                 .iter()

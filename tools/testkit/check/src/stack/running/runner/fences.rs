@@ -6,17 +6,18 @@ use std::{fs, thread};
 use uo2cb_fast_clock::unix_now;
 use uo2cb_lab::actions::is_interruption;
 use uo2cb_lab::rpc::{FENCE_ACTION, Fence, ScheduledFault};
-use uo2cb_protocol::{Fault, FaultKind, StackRule};
+use uo2cb_protocol::{Fault, FaultKind, SERVICE, StackRule};
 use uo2cb_sys::error::CommandError;
 use uo2cb_sys::psi::cpu_stall_time;
 
 use super::Runner;
+use super::service_start::has_open_port;
 use crate::stack::config::REGION;
 use crate::stack::fault_type::FaultType;
 use crate::stack::generating::trial_timing::MARGIN;
 use crate::stack::outcome::RunOutcome;
 use crate::stack::running::isolation::Isolation;
-use crate::stack::schedule::{is_disturbance, is_fault, may_affect};
+use crate::stack::schedule::{is_disturbance, is_fault, may_affect, reboots_service};
 
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(200);
 /// The host is starved if this many threads per CPU were runnable, on average.
@@ -41,6 +42,8 @@ struct Sample {
 pub(super) struct FenceWatch {
     is_over: bool,
     samples: Vec<Sample>,
+    /// The PID of the latest boot of the service that has served the cluster.
+    ready_service: Option<u32>,
 }
 
 impl FenceWatch {
@@ -140,6 +143,16 @@ impl Runner<'_> {
         for node in 1..=self.check.config.nodes {
             self.outcome.record_presence(node, self.snapshot.members.contains(&node), unix_now(None));
         }
+
+        let pid = self.snapshot.service_pid;
+        self.fence_watch.ready_service = self.fence_watch.ready_service.or(pid);
+        if self.fence_watch.ready_service != pid {
+            let is_back = pid.is_some_and(has_open_port);
+            self.outcome.record_presence(SERVICE, is_back, unix_now(None));
+            if is_back {
+                self.fence_watch.ready_service = pid;
+            }
+        }
     }
 
     /// Reports an isolated node that fences a peer.
@@ -200,12 +213,12 @@ pub(super) fn unprovoked_fences(
         // A stack may be unable to act during a common fault, and then finishes what it had begun before.
         let mut since = time;
         for (begin, step) in common {
-            if *begin + step.duration + grace_period > time {
+            if end_of_effect(outcome, *begin, step).saturating_add(grace_period) > time {
                 let formed = outcome.recoveries().filter(|recovery| recovery <= begin).max();
                 since = since.min(formed.map_or(*begin, |formed| (formed + grace_period).max(*begin)));
             }
         }
-        let is_recent = |end: Duration| end + grace_period > since;
+        let is_recent = |end: Duration| end.saturating_add(grace_period) > since;
 
         let is_healthy = |node: &u8| {
             let follows_fault = others.iter().any(|(begin, step)| {
@@ -290,6 +303,10 @@ fn has_hit_all_alike(
 /// The time at which a fault that took effect at `begin` has ended. A fault at an action has no planned end.
 fn end_of_effect(outcome: &RunOutcome, begin: Duration, step: &ScheduledFault) -> Duration {
     let fault = &step.fault;
+    if reboots_service(fault) {
+        let absence = outcome.absences_of(SERVICE).iter().find(|absence| absence.end > begin);
+        return absence.map_or(begin + step.duration, |absence| absence.end);
+    }
     let Some(call) = &fault.call else { return begin + step.duration };
 
     let hits_once = is_interruption(fault) && fault.target.node.is_some()
@@ -333,7 +350,7 @@ mod tests {
                 runnable_threads: per_cpu * cpus,
                 stalled: ms(0),
             };
-            FenceWatch { is_over: false, samples: samples.iter().map(sample).collect() }
+            FenceWatch { samples: samples.iter().map(sample).collect(), ..FenceWatch::default() }
                 .was_starved_within(Duration::MAX, Instant::now())
         };
 
@@ -356,7 +373,8 @@ mod tests {
                 runnable_threads: 0,
                 stalled: ms(stalled),
             };
-            let watch = FenceWatch { is_over: true, samples: vec![sample(0, 0), sample(1_000, stalled)] };
+            let watch =
+                FenceWatch { samples: vec![sample(0, 0), sample(1_000, stalled)], ..FenceWatch::default() };
             assert_eq!(watch.was_slowed_within(ms(1_000), start + ms(1_000)), is_slowed, "{stalled} ms");
         }
     }
@@ -366,7 +384,7 @@ mod tests {
         let start = Instant::now();
         let sample =
             |at, pause| Sample { at: start + ms(at), pause: ms(pause), runnable_threads: 0, stalled: ms(0) };
-        let watch = FenceWatch { is_over: false, samples: vec![sample(0, 900), sample(6_000, 200)] };
+        let watch = FenceWatch { samples: vec![sample(0, 900), sample(6_000, 200)], ..FenceWatch::default() };
 
         for (started, at, now, expected) in [
             (true, 100, 6_501, false),
@@ -416,6 +434,9 @@ mod tests {
             "20s partition service for 8s",
             "20s partition service for 60s",
             "20s partition-in service for 8s",
+            "20s kill service for 0.1s",
+            "20s stop service for 8s",
+            "20s pause service for 8s",
             "20s loss service 100% for 8s",
             "20s delay service 3s for 8s",
             "20s partition service for 8s\n21s partition-pair n2 service for 2s",
@@ -464,6 +485,17 @@ mod tests {
         assert!(!is_unprovoked(&outcome, fence(2, 2, 49_999)));
         assert!(is_unprovoked(&outcome, fence(2, 1, 49_999)));
         assert!(is_unprovoked(&outcome, fence(1, 2, 50_000)));
+    }
+
+    #[test]
+    fn a_crash_of_the_service_lasts_until_it_has_opened_a_port() {
+        let mut outcome = history(&steps("1s kill service for 1s"));
+        outcome.record_presence(SERVICE, false, START + ms(1_000));
+        assert!(!is_unprovoked(&outcome, fence(2, 2, 99_000)));
+
+        outcome.record_presence(SERVICE, true, START + ms(30_000));
+        assert!(!is_unprovoked(&outcome, fence(2, 2, 39_999)));
+        assert!(is_unprovoked(&outcome, fence(2, 2, 40_000)));
     }
 
     #[test]

@@ -11,7 +11,7 @@
 //! |---|---|---|
 //! | [`event_loop`] | [`EventLoop`] | Receives snapshots, and collects violations. |
 //! | [`deadlines`] | [`Deadlines`] | Limits the time of each phase. |
-//! | [`service_start`] | | Waits for the lab's service to open a port. |
+//! | [`service_start`] | | Waits for the service after each of its boots. |
 //! | [`goals`] | [`GoalWait`] | Waits for the cluster to form or to recover. |
 //! | [`timed_steps`] | [`TimedSteps`] | Sends the steps of a stage to the supervisor. |
 //! | [`injector`] | [`Injector`], [`SlowFault`] | Follows the faults, and injects those on consumers. |
@@ -150,6 +150,12 @@ pub(crate) fn execute_run(
     };
 
     check.progress.end_run(dir);
+    if run.probes_service_restart && outcome.error.is_none() && outcome.violations.is_empty() {
+        match service_start::probe_restart(check, &lab) {
+            Ok(why) => outcome.service_restart_error = why,
+            Err(error) => outcome.error = Some(error),
+        }
+    }
     if outcome.error.is_none() || !check.cancel.is_cancelled() {
         check.progress.forget_fence_loop(dir);
     }
@@ -462,6 +468,7 @@ impl<'a> Runner<'a> {
 
         self.start_phase("the faults to end", length + self.timed.joins().join_limit());
         self.run_until(Self::have_steps_ended)?;
+        self.await_service_reboot(&steps)?;
 
         self.outcome.ends_with_freeze =
             frozen == nodes && steps.iter().all(|step| self.has_had_effect(step.number));
