@@ -207,7 +207,10 @@ pub(super) fn unprovoked_fences(
         let time = offset_of(request_for(outcome, fence));
         let begun = outcome.steps.iter().filter(|(begin, step)| is_fault(&step.fault) && *begin <= time);
         let (common, others): (Vec<_>, Vec<_>) = begun.partition(|(begin, step)| {
-            fence.by != fence.node && has_hit_all_alike(outcome, *begin, step, nodes, time)
+            // A tiebreaker may decide among isolated nodes.
+            let is_isolated =
+                Effect::of(&step.fault) == Some(Effect::Isolated) && time < *begin + step.duration;
+            fence.by != fence.node && !is_isolated && has_hit_all_alike(outcome, step, fence.by, nodes)
         });
 
         // A stack may be unable to act during a common fault, and then finishes what it had begun before.
@@ -273,29 +276,21 @@ impl Effect {
     }
 }
 
-/// Whether all nodes have had the effect of `step`, from its `begin` to its end, and could hear each other again at the
-/// time `now`.
-fn has_hit_all_alike(
-    outcome: &RunOutcome,
-    begin: Duration,
-    step: &ScheduledFault,
-    nodes: u8,
-    now: Duration,
-) -> bool {
+/// Whether all nodes have had the effect of `step` from its start to its end.
+/// The planned times count, because the lab injects simultaneous faults one after the other.
+fn has_hit_all_alike(outcome: &RunOutcome, step: &ScheduledFault, fencer: u8, nodes: u8) -> bool {
     let Some(effect) = Effect::of(&step.fault) else { return false };
-    let end = begin + step.duration;
-    if matches!(effect, Effect::Frozen | Effect::Isolated) && now + MARGIN < end {
-        return false;
-    }
-
     (1..=nodes).all(|node| {
-        outcome.steps.iter().any(|(other_begin, other)| {
-            let duration =
-                if effect == Effect::Frozen { outcome.actual_duration(other, nodes) } else { other.duration };
+        outcome.steps.iter().any(|(_, other)| {
+            // A reboot may have ended the fencer's pause early.
+            let duration = match effect {
+                Effect::Frozen if node == fencer => outcome.actual_duration(other, nodes),
+                _ => other.duration,
+            };
             other.fault.concerns(node)
                 && Effect::of(&other.fault) == Some(effect)
-                && *other_begin <= begin + MARGIN
-                && *other_begin + duration + MARGIN >= end
+                && other.at <= step.at + MARGIN
+                && other.at + duration + MARGIN >= step.at + step.duration
         })
     })
 }
@@ -450,6 +445,15 @@ mod tests {
             assert!(is_unprovoked(&outcome, fence(1, 2, 28_050)), "a peer's fence after {schedule}");
             assert!(!is_unprovoked(&outcome, fence(2, 2, 28_050)), "a self-fence after {schedule}");
         }
+    }
+
+    #[test]
+    fn a_freeze_is_common_even_if_a_busy_lab_has_paused_the_victim_late() {
+        let mut outcome = RunOutcome { fences: vec![fence(1, 2, 28_050)], ..history(&steps(FREEZE)) };
+        let is_on_victim = |(_, step): &&mut (Duration, ScheduledFault)| step.fault.concerns(2);
+        outcome.steps.iter_mut().find(is_on_victim).unwrap().0 += ms(1_000);
+
+        assert!(is_unprovoked(&outcome, fence(1, 2, 28_050)));
     }
 
     #[test]
