@@ -14,11 +14,15 @@ use crate::stack::schedule::{PERMANENT, is_disturbance, may_affect};
 const MIN_BOOTS: usize = 3;
 const MAX_LISTED_FENCES: usize = 6;
 
-/// Describes each node that was fenced repeatedly between its last fault and the time `until`.
+/// Describes each node that was fenced repeatedly between its last fault and the time `until`. A recovery of the
+/// cluster ends a loop.
 pub(crate) fn fence_loops(outcome: &RunOutcome, until: Time) -> Vec<String> {
+    let recoveries = outcome.recoveries().filter(|time| outcome.start_time + *time <= until.unix());
+    let last_recovery = recoveries.max().unwrap_or_default();
+
     let mut loops = Vec::new();
     for node in outcome.fences.iter().map(|fence| fence.node).collect::<BTreeSet<_>>() {
-        let fault_free_since = outcome.start_time + last_fault_end(outcome, node);
+        let fault_free_since = outcome.start_time + last_fault_end(outcome, node).max(last_recovery);
         let is_in_loop = |fence: &&Fence| fence.time.unix() >= fault_free_since && fence.time <= until;
         let text = describe_loop(node, outcome.fences.iter().filter(is_in_loop), outcome.start_time);
         loops.extend(text.map(|text| format!("fence loop: {text}")));
@@ -68,4 +72,20 @@ pub(crate) fn describe_loop<'a>(
 
     let verb = if is_by_itself { "fenced itself" } else { "was fenced" };
     Some(format!("n{node} {verb} after each of {} boots, at {}", fences.len(), times.join(", ")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::stack::test_history::{START, fence, history, ms, steps};
+
+    #[test]
+    fn fences_with_a_recovery_between_them_are_no_loop() {
+        for (schedule, expected) in [("9s recover", 1), ("11s recover", 0), ("41s recover", 1)] {
+            let fences = [10_000, 20_000, 30_000].map(|at| fence(1, 2, at)).into();
+            let outcome = RunOutcome { fences, ..history(&steps(schedule)) };
+
+            assert_eq!(fence_loops(&outcome, (START + ms(40_000)).into()).len(), expected, "{schedule}");
+        }
+    }
 }
