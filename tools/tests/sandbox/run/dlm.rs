@@ -99,7 +99,7 @@ fn a_lock_excludes_the_other_nodes_of_a_lab() {
 /// Each attempt waits for the lock that n1 holds.
 const WAITING_ROWS: &str = r#"
 mkdir /dlm/R; touch /dlm/R/lock 2>/dev/null; timeout 0.3 sh -c ': </dlm/R/lock' 2>/dev/null; echo $? => 124
-perl -e '$SIG{ALRM} = sub {}; alarm 1; open L, "+</dlm/R/lock" or print $!{EINTR} ? "interrupted" : $!' => interrupted
+timeout 1 perl -MTime::HiRes=alarm -e '$SIG{ALRM} = sub {}; alarm 0.1; open L, "+</dlm/R/lock"'; echo $? => 124
 { : <>/dlm/R/lock && test -e releasing && echo granted; } & : <>/dlm/R/other; touch release; wait => granted
 "#;
 
@@ -115,6 +115,20 @@ fn a_blocking_open_waits_for_the_other_node() {
     check_table(labs.command("lab run 2"), WAITING_ROWS);
 
     assert!(holder.0.wait().unwrap().success());
+}
+
+#[needs(Fuse, Namespaces)]
+#[test]
+fn a_node_that_is_stopped_releases_its_locks() {
+    let labs = Labs::of(User::Current);
+    labs.ok("lab up --nodes 2");
+    let script = "mkdir /dlm/R; exec 3<>/dlm/R/lock; touch held; sleep 600";
+    let mut holder = labs.command("lab run 2 --shared-namespaces -- sh -ec");
+    let _holder = KillOnDrop(holder.arg(script).spawn().unwrap());
+    until("n2 holds the lock", || labs.path("held").exists());
+
+    labs.ok("lab stop 2");
+    assert_eq!(labs.sh(1, &format!("{LOCK}; lock O_RDWR; uo2cb wait up n2 --timeout 0 >&2")), "granted\n");
 }
 
 #[needs(Fuse, Namespaces)]

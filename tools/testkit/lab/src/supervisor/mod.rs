@@ -11,6 +11,7 @@ mod fault_schedule;
 mod faults;
 mod held_fences;
 mod journal;
+mod lock_server;
 mod manual_faults;
 mod network;
 mod node;
@@ -40,6 +41,7 @@ use uo2cb_fast_clock::{FastClock, now, unix_now};
 use uo2cb_process::json_server::{error, reply};
 use uo2cb_protocol::{LabNodeState, SERVICE, Violation, host_name, make};
 use uo2cb_sandbox::fallback::Fallback;
+use uo2cb_sandbox::lock_table;
 use uo2cb_sys::error::CommandError;
 use uo2cb_vm::Snapshot;
 
@@ -49,6 +51,7 @@ use self::fast_clock::LabClock;
 use self::fault_schedule::FaultSchedule;
 use self::held_fences::HeldFence;
 use self::journal::Journal;
+use self::lock_server::LockServer;
 use self::manual_faults::ManualFaults;
 use self::network::Network;
 use self::node::{Incarnation, Node, StateChange};
@@ -93,6 +96,10 @@ enum Event {
     Observed,
     /// A request from a lab command, with the connection for the reply.
     Request(LabRequest, UnixStream),
+    /// A sandbox on this node has created its first domain in /dlm.
+    LockClient(u8, UnixStream),
+    /// Such a sandbox has ended. The incarnation is its node's, unless that has exited too.
+    LockClientEnded(lock_table::Client, Option<Incarnation>),
     Shutdown(String),
     /// The background work of [`Supervisor::run_while_serving`] has finished.
     WorkDone,
@@ -117,6 +124,7 @@ pub struct Supervisor {
     /// The nodes, and then the service's host.
     nodes: Vec<Node>,
     manager: ServiceManager,
+    locks: LockServer,
     /// Why the first sandbox that has failed could not be created.
     sandbox_error: Option<io::Error>,
     /// Why a stack's program could not be executed.
@@ -236,6 +244,8 @@ impl Supervisor {
                 self.journal.record_violation(violation);
             }
             Ok(Event::Request(request, client)) => self.handle_request(request, client),
+            Ok(Event::LockClient(node, socket)) => self.accept_lock_client(node, socket),
+            Ok(Event::LockClientEnded(client, survivor)) => self.end_lock_client(client, survivor),
             Ok(Event::Shutdown(why)) => self.begin_shutdown(&why),
             Ok(Event::Observed | Event::WorkDone | Event::Due) | Err(_) => {}
         }
@@ -245,6 +255,7 @@ impl Supervisor {
         // The schedule may reboot a node that has just gone down. A pending kill would then wait for its next crash.
         self.reply_to_finished_actions();
         self.run_schedule();
+        self.report_lock_outages();
         self.supervise_action_faults();
         self.resume_stacks();
         self.supervise_units();
@@ -274,6 +285,9 @@ impl Supervisor {
         };
         let has_rejected_edits = state == LabNodeState::Failed && node.is_applying_edits();
         node.set_state(state, why);
+        if node.state == LabNodeState::Stopped {
+            self.locks.record_shutdown(node.num);
+        }
         let is = if node.is_down() { "is down:" } else { "is" };
         self.journal.log_line(&format!("{} {is} {}", host_name(incarnation.0), node.state));
 
@@ -397,6 +411,7 @@ impl Supervisor {
             Ok(Box::new(vm_node))
         })?;
 
+        self.locks.record_boot(num);
         for message in node.boot_warnings().into_iter().chain(node.boot_error()) {
             self.journal.log_line(&message);
         }

@@ -165,6 +165,11 @@ impl Node {
             && self.shutdown == Shutdown::NotRequested
     }
 
+    /// Whether the node is down, or has got the signal that takes it down.
+    pub(super) fn is_signaled(&self) -> bool {
+        self.is_down() || self.shutdown == Shutdown::Node
+    }
+
     /// Whether the node is still setting up a cluster from edited files, and has not been told to stop.
     pub(super) fn is_applying_edits(&self) -> bool {
         self.state == LabNodeState::Starting && self.boot.is_edited && self.shutdown == Shutdown::NotRequested

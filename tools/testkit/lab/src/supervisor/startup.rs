@@ -16,6 +16,7 @@ use uo2cb_process::daemonize::{self, Ready};
 use uo2cb_process::{json_server, parent_death, signals, spawn};
 use uo2cb_protocol::{LabNodeState, SERVICE, Violation, host_name};
 use uo2cb_sandbox::fallback::{Fallback, try_mount_on};
+use uo2cb_sandbox::lock_table;
 use uo2cb_sandbox::{Needs, namespaces};
 use uo2cb_sys::error::CommandError;
 use uo2cb_sys::escape::escape_path;
@@ -27,6 +28,7 @@ use super::active_faults::ActiveFaults;
 use super::fast_clock::LabClock;
 use super::fault_schedule::FaultSchedule;
 use super::journal::Journal;
+use super::lock_server::LockServer;
 use super::network::Network;
 use super::node::Node;
 use super::observer::Observer;
@@ -139,6 +141,13 @@ impl Supervisor {
             let _ = request_sender.send(Event::Request(request, client));
         })?;
 
+        let listener =
+            uo2cb_control::listen(&lab_dir.runtime_dir().join(lock_table::SOCKET)).map_err(failed)?;
+        let lock_sender = sender.clone();
+        json_server::serve(listener, move |node, client| {
+            let _ = lock_sender.send(Event::LockClient(node, client));
+        })?;
+
         if let Some(owner) = parent_death::owner() {
             let events = sender.clone();
             let stop = move |why| {
@@ -202,6 +211,7 @@ impl Supervisor {
             outages: Outages::default(),
             nodes: config.hosts().into_iter().map(Node::new).collect(),
             manager: ServiceManager::new(launcher),
+            locks: LockServer::default(),
             sandbox_error: None,
             exec_error: None,
             events,

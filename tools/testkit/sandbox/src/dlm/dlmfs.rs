@@ -1,14 +1,14 @@
 //! The kernel's ocfs2_dlmfs.
 //!
 //! A directory in the root is a lock domain, a file in a domain is a lock, and the file's content is the lock value
-//! block (LVB). Opening a file takes the lock, and closing it releases the lock. DLM locks belong to nodes, not to
-//! processes, so only another node can make an open wait. A held lock also prevents unlink(2).
+//! block (LVB). Opening a file takes the lock. This module has only the files, and passes each call on a lock to the
+//! [lock table](super::table).
 //!
 //! These corner cases differ from the kernel:
 //!
-//! - Nodes do not share lock values, and a holder does not learn that another node waits.
-//! - A signal with a handler ends a wait with EINTR, even with `SA_RESTART`. FUSE cannot restart a call.
-//! - An unlinked lock's value is discarded immediately. The kernel keeps it for a few seconds.
+//! - A holder does not learn that another node waits.
+//! - The caller's death ends a wait. In the kernel, nothing does.
+//! - A value is discarded as soon as no sandbox has the lock's file. The kernel keeps it for a few seconds.
 //! - writev(2) writes the segments as one value. The kernel writes each to the start of the value.
 //! - After an `O_APPEND` write, the offset is 64 plus the length. The kernel ignores `O_APPEND`.
 
@@ -16,7 +16,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::ffi::{OsStr, OsString};
 use std::os::fd::AsFd;
 use std::os::unix::ffi::OsStrExt;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 use std::{io, thread};
@@ -25,21 +25,24 @@ use fuser::{
     Errno, FileAttr, FileHandle, FileType, Filesystem, FopenFlags, Generation, INodeNo, InitFlags,
     KernelConfig, LockOwner, Mode as Permissions, OpenFlags, Owner, PollEvents, PollNotifier, RenameFlags,
     ReplyAttr, ReplyData, ReplyDirectory, ReplyEmpty, ReplyEntry, ReplyOpen, ReplyPoll, ReplyWrite,
-    ReplyXattr, Request, SecurityContext, Session, SessionACL, SetAttr, TimeOrNow, WriteFlags,
+    ReplyXattr, Request, RequestId, SecurityContext, Session, SessionACL, SetAttr, TimeOrNow, WriteFlags,
 };
 use parking_lot::Mutex;
 use rustix::fs::{CWD, OFlags};
 use uo2cb_fusefs::{MountSpec, ReadReply, attach_for_all_users, default_attr, read_slice};
-use uo2cb_sys::error::name_task_limit;
+use uo2cb_sys::error::{name_task_limit, warn};
+use uo2cb_sys::escape::escape_path;
 use uo2cb_sys::procfs::{self, SignalSets};
 use uo2cb_sys::statx;
 
+use super::cluster::{Cluster, Membership};
+use super::table::{self, Answer, Call, Mode, VALUE_BYTES};
+use super::table_link::TableLink;
 use crate::file_server::reply_empty;
+use crate::paths::RESET_MARKER;
 
 const MOUNT_SPEC: MountSpec = MountSpec { source: "ocfs2_dlmfs", subtype: "dlmfs", noexec: false };
 
-/// Size of a lock value block, and therefore of every lock file.
-const LVB_BYTES: usize = 64;
 const MAX_DOMAIN_NAME_BYTES: usize = 63;
 const MAX_LOCK_NAME_BYTES: usize = 31;
 /// The longest name that can be looked up. A longer name fails with `ENAMETOOLONG`, whereas a name that only
@@ -50,48 +53,15 @@ const MAX_INODES: usize = 1 << 18;
 /// The kernel must not cache attributes. A write with `O_APPEND` would increase the cached size, although a
 /// lock file never grows.
 const TTL: Duration = Duration::ZERO;
-/// How often a waiting open tries again, and looks for a signal.
-const RETRY_INTERVAL: Duration = Duration::from_millis(10);
-
-/// The cluster stack, with which each lock domain registers.
-pub(super) trait Registry: Send {
-    /// Registers a new domain.
-    ///
-    /// # Errors
-    /// If this fails, mkdir(2) fails with `EIO`.
-    fn register(&mut self, domain: &OsStr) -> io::Result<Registration>;
-
-    /// Changes the mode in which this node holds a lock. `None` releases it.
-    ///
-    /// # Errors
-    /// EAGAIN if another node holds the lock in a conflicting mode, and ETXTBSY if that is unknown. Lowering the mode
-    /// cannot fail.
-    fn convert(&mut self, lock: &Path, old: Option<Mode>, new: Option<Mode>) -> io::Result<()>;
-
-    /// Whether the stack is being reset. unlink(2) then also removes locks that are held.
-    fn is_resetting(&self) -> bool {
-        false
-    }
-}
-
-/// The mode of a lock. It also serves as the file handle.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(super) enum Mode {
-    Shared,
-    Exclusive,
-}
-
-/// A value that lives as long as its domain. It is dropped before rmdir(2) returns.
-pub(super) type Registration = Box<dyn Send>;
 
 /// Mounts an empty dlmfs on a directory, for all users. A thread serves it until this process exits.
 ///
 /// # Errors
 /// The errors of mount(2), which requires `CAP_SYS_ADMIN`.
-pub(super) fn mount(dir: &Path, registry: Box<dyn Registry>) -> io::Result<()> {
+pub(super) fn mount(dir: &Path, cluster: Cluster) -> io::Result<()> {
     let dir = statx::open(CWD, dir, OFlags::DIRECTORY)?;
     let fuse = attach_for_all_users(dir.as_fd(), MOUNT_SPEC)?;
-    let dlmfs = Dlmfs(Arc::new(Mutex::new(Inodes::new(registry))));
+    let dlmfs = Dlmfs { inodes: Mutex::new(Inodes::new(cluster)), opens: Arc::default() };
     let session = Session::from_fd(dlmfs, fuse, SessionACL::All, fuser::Config::default())?;
     thread::Builder::new().name("dlmfs".into()).spawn(move || session.run()).map_err(name_task_limit)?;
     Ok(())
@@ -104,37 +74,44 @@ struct Inode {
     /// The entries of `by_name`, keyed by inode number. The inode number serves as the readdir offset,
     /// because it stays valid when entries are removed.
     by_number: BTreeMap<u64, OsString>,
-    lvb: [u8; LVB_BYTES],
-    /// The path from the root, which identifies a lock in the cluster.
-    path: PathBuf,
-    /// The number of a lock's open file descriptions in each [`Mode`].
-    holders: [u64; 2],
-    /// Each open that waits for the lock has a clone.
-    waiters: Arc<()>,
-    /// Set for a domain until it is removed.
-    registration: Option<Registration>,
+    role: Role,
+}
+
+enum Role {
+    /// The root, or an inode that has been removed.
+    None,
+    Domain(OsString, Membership),
+    Lock(Arc<LockName>),
+}
+
+/// Identifies a lock in its table.
+struct LockName {
+    table: TableLink,
+    domain: OsString,
+    name: OsString,
+}
+
+impl LockName {
+    fn request(&self, call: Call) -> table::Request {
+        table::Request::Call(self.domain.clone(), self.name.clone(), call)
+    }
+
+    fn send(&self, call: Call, callback: impl FnOnce(Result<Vec<u8>, Errno>) + Send + 'static) -> u64 {
+        self.table.send(self.request(call), |answer| callback(answer.map_err(Errno::from_i32)))
+    }
+
+    fn ask(&self, call: Call) -> Answer {
+        self.table.ask(self.request(call))
+    }
 }
 
 impl Inode {
     fn new(ino: INodeNo, kind: FileType, mode: Permissions, uid: u32, gid: u32) -> Self {
         let now = SystemTime::now();
-        let (size, nlink) = if kind == FileType::Directory { (0, 2) } else { (LVB_BYTES as u64, 1) };
+        let (size, nlink) = if kind == FileType::Directory { (0, 2) } else { (VALUE_BYTES as u64, 1) };
         let plain = default_attr(ino, kind, mode.bits());
         let attr = FileAttr { size, nlink, uid, gid, atime: now, mtime: now, ctime: now, ..plain };
-        Self {
-            attr,
-            by_name: HashMap::new(),
-            by_number: BTreeMap::new(),
-            lvb: [0; LVB_BYTES],
-            path: PathBuf::new(),
-            holders: [0; 2],
-            waiters: Arc::default(),
-            registration: None,
-        }
-    }
-
-    fn mode(&self) -> Option<Mode> {
-        [Mode::Exclusive, Mode::Shared].into_iter().find(|mode| self.holders[*mode as usize] > 0)
+        Self { attr, by_name: HashMap::new(), by_number: BTreeMap::new(), role: Role::None }
     }
 }
 
@@ -142,17 +119,21 @@ struct Inodes {
     all: HashMap<INodeNo, Inode>,
     /// The last assigned inode number. Numbers are never reused.
     last: u64,
-    registry: Box<dyn Registry>,
+    cluster: Cluster,
 }
 
 impl Inodes {
-    fn new(registry: Box<dyn Registry>) -> Self {
+    fn new(cluster: Cluster) -> Self {
         let root = Inode::new(INodeNo::ROOT, FileType::Directory, Permissions::from_bits_retain(0o755), 0, 0);
-        Self { all: HashMap::from([(INodeNo::ROOT, root)]), last: INodeNo::ROOT.0, registry }
+        Self { all: HashMap::from([(INodeNo::ROOT, root)]), last: INodeNo::ROOT.0, cluster }
     }
 
     fn get(&mut self, ino: INodeNo) -> Result<&mut Inode, Errno> {
         self.all.get_mut(&ino).ok_or(Errno::ENOENT)
+    }
+
+    fn lock_name(&mut self, ino: INodeNo) -> Result<Arc<LockName>, Errno> {
+        if let Role::Lock(lock) = &self.get(ino)?.role { Ok(Arc::clone(lock)) } else { Err(Errno::ENOENT) }
     }
 
     fn find(&mut self, dir: INodeNo, name: &OsStr) -> Result<&mut Inode, Errno> {
@@ -187,8 +168,15 @@ impl Inodes {
             return Err(Errno::ENOMEM);
         }
 
-        let registration =
-            if is_domain { Some(self.registry.register(name).map_err(|_| Errno::EIO)?) } else { None };
+        let role = if let Role::Domain(domain, Membership { table, .. }) = &self.get(dir)?.role {
+            Role::Lock(Arc::new(LockName { table: table.clone(), domain: domain.clone(), name: name.into() }))
+        } else {
+            let membership = self.cluster.join(name).map_err(|failure| {
+                warn(&format!("/dlm/{}: cannot join this domain: {failure}", escape_path(Path::new(name))));
+                Errno::EIO
+            })?;
+            Role::Domain(name.into(), membership)
+        };
 
         self.last += 1;
         let ino = INodeNo(self.last);
@@ -200,34 +188,29 @@ impl Inodes {
         let inherits_group = u32::from(parent.attr.perm) & libc::S_ISGID != 0;
         let gid = if inherits_group { parent.attr.gid } else { owner.gid };
         let mode = if inherits_group && is_domain { mode | Permissions::S_ISGID } else { mode };
-        let inode = Inode {
-            path: parent.path.join(name),
-            registration,
-            ..Inode::new(ino, kind, mode, owner.uid, gid)
-        };
+        let inode = Inode { role, ..Inode::new(ino, kind, mode, owner.uid, gid) };
         Ok(self.all.entry(ino).or_insert(inode).attr)
     }
 
     /// Implements both unlink and rmdir. The VFS has already checked that the file type fits the call.
     fn remove(&mut self, dir: INodeNo, name: &OsStr) -> Result<(), Errno> {
         let inode = self.find(dir, name)?;
-        let is_in_use = inode.mode().is_some() || Arc::strong_count(&inode.waiters) > 1;
-        if is_in_use && !self.registry.is_resetting() {
-            return Err(Errno::EBUSY);
-        }
-        let inode = self.find(dir, name)?;
         if !inode.by_name.is_empty() {
             return Err(Errno::ENOTEMPTY);
         }
+        let answer = match &inode.role {
+            Role::Domain(name, membership) => membership.table.ask(table::Request::Leave(name.clone())),
+            // A reset also removes locks that are held.
+            Role::Lock(lock) if Path::new(RESET_MARKER).exists() => lock.ask(Call::Discard),
+            Role::Lock(lock) => lock.ask(Call::Unlink),
+            Role::None => Err(libc::ENOENT),
+        };
+        answer.map_err(Errno::from_i32)?;
+
         let FileAttr { ino, kind, .. } = inode.attr;
         // The inode stays until the kernel forgets it, because a removed domain may still be open.
         inode.attr.nlink = 0;
-        inode.registration = None;
-        if let Some(mode) = inode.mode() {
-            inode.holders = [0; 2];
-            let path = inode.path.clone();
-            self.registry.convert(&path, Some(mode), None)?;
-        }
+        inode.role = Role::None;
         let parent = self.get(dir)?;
         parent.by_name.remove(name);
         parent.by_number.remove(&ino.0);
@@ -235,77 +218,33 @@ impl Inodes {
         Ok(())
     }
 
-    fn acquire(&mut self, ino: INodeNo, flags: i32) -> Result<FileHandle, Errno> {
+    /// Returns the lock of a file, unless it must not be opened.
+    fn check_open(&mut self, ino: INodeNo, flags: i32) -> Result<Arc<LockName>, Errno> {
         if flags & libc::O_DIRECT != 0 {
             return Err(Errno::EINVAL);
         }
-        let mode = if flags & libc::O_ACCMODE == libc::O_RDONLY { Mode::Shared } else { Mode::Exclusive };
-        let lock = self.all.get_mut(&ino).filter(|lock| lock.attr.nlink > 0).ok_or(Errno::ENOENT)?;
-
-        if lock.mode() < Some(mode) {
-            self.registry.convert(&lock.path, lock.mode(), Some(mode))?;
-        }
-        lock.holders[mode as usize] += 1;
-        Ok(FileHandle(mode as u64))
-    }
-
-    fn release(&mut self, ino: INodeNo, handle: FileHandle) -> Result<(), Errno> {
-        let lock = self.all.get_mut(&ino).ok_or(Errno::ENOENT)?;
-        let old = lock.mode();
-        let holders = lock.holders.get_mut(handle.0 as usize).ok_or(Errno::EBADF)?;
-        *holders = holders.saturating_sub(1);
-
-        if lock.mode() < old {
-            self.registry.convert(&lock.path, old, lock.mode())?;
-        }
-        Ok(())
-    }
-
-    /// As in the kernel, the data is always written to the start of the LVB. `offset` only limits the write
-    /// to `LVB_BYTES - offset` bytes.
-    fn write(&mut self, ino: INodeNo, offset: u64, data: &[u8]) -> Result<u32, Errno> {
-        let lvb = &mut self.get(ino)?.lvb;
-        let length = read_slice(lvb, offset, u32::MAX).len().min(data.len());
-        if length == 0 {
-            return Err(Errno::ENOSPC);
-        }
-        lvb[..length].copy_from_slice(&data[..length]);
-        Ok(length as u32)
+        let lock = self.lock_name(ino)?;
+        let Some(node) = self.cluster.unknown_node(&lock.domain).map_err(|_| Errno::EIO)? else {
+            return Ok(lock);
+        };
+        let path = escape_path(&Path::new(&lock.domain).join(&lock.name));
+        warn(&format!("/dlm/{path}: cannot tell whether {node} holds this lock; stop {node}, or use a lab"));
+        Err(Errno::ETXTBSY)
     }
 }
 
-struct Dlmfs(Arc<Mutex<Inodes>>);
-
-/// Repeats an open until the lock is granted, or a signal interrupts `thread`.
-fn wait_for_lock(inodes: &Mutex<Inodes>, ino: INodeNo, flags: i32, thread: u32) -> Result<FileHandle, Errno> {
-    loop {
-        thread::sleep(RETRY_INTERVAL);
-        if is_interrupted(thread) {
-            return Err(Errno::EINTR);
-        }
-        match inodes.lock().acquire(ino, flags) {
-            Err(Errno::EAGAIN) => {}
-            result => return result,
-        }
-    }
+struct Dlmfs {
+    inodes: Mutex<Inodes>,
+    /// The opens that have no answer yet.
+    opens: Arc<Mutex<HashMap<RequestId, PendingOpen>>>,
 }
 
-/// FUSE defers a signal until the reply, so the server has to look for one.
-fn is_interrupted(thread: u32) -> bool {
-    let status = procfs::read_text(format!("/proc/{thread}/status")).unwrap_or_default();
-    let signals = SignalSets::parse(&status);
-
-    // The kernel gives a signal for the process to the main thread, unless that thread blocks it.
-    let is_main_thread = procfs::field(&status, "Tgid") == Some(&thread.to_string());
-    let pending = signals.thread_pending | if is_main_thread { signals.process_pending } else { 0 };
-    signals.is_dying() || pending & signals.caught & !signals.blocked != 0
-}
-
-fn reply_open(reply: ReplyOpen, result: Result<FileHandle, Errno>) {
-    match result {
-        Ok(handle) => reply.opened(handle, FopenFlags::FOPEN_DIRECT_IO),
-        Err(errno) => reply.error(errno),
-    }
+#[derive(Clone)]
+struct PendingOpen {
+    thread: u32,
+    lock: Arc<LockName>,
+    /// The number of the request to the table.
+    number: u64,
 }
 
 fn reply_entry(reply: ReplyEntry, result: Result<FileAttr, Errno>) {
@@ -325,18 +264,18 @@ impl Filesystem for Dlmfs {
     }
 
     fn lookup(&self, _: &Request, dir: INodeNo, name: &OsStr, reply: ReplyEntry) {
-        reply_entry(reply, self.0.lock().find(dir, name).map(|inode| inode.attr));
+        reply_entry(reply, self.inodes.lock().find(dir, name).map(|inode| inode.attr));
     }
 
     fn forget(&self, _: &Request, ino: INodeNo, _: u64) {
-        let mut inodes = self.0.lock();
+        let mut inodes = self.inodes.lock();
         if inodes.get(ino).is_ok_and(|inode| inode.attr.nlink == 0) {
             inodes.all.remove(&ino);
         }
     }
 
     fn getattr(&self, _: &Request, ino: INodeNo, _: Option<FileHandle>, reply: ReplyAttr) {
-        match self.0.lock().get(ino) {
+        match self.inodes.lock().get(ino) {
             Ok(inode) => reply.attr(&TTL, &inode.attr),
             Err(errno) => reply.error(errno),
         }
@@ -353,7 +292,7 @@ impl Filesystem for Dlmfs {
     ) {
         // The size is ignored.
         let SetAttr { mode, uid, gid, atime, mtime, .. } = changes;
-        let mut inodes = self.0.lock();
+        let mut inodes = self.inodes.lock();
         let attr = match inodes.get(ino) {
             Ok(inode) => &mut inode.attr,
             Err(errno) => return reply.error(errno),
@@ -386,7 +325,7 @@ impl Filesystem for Dlmfs {
         if kind != FileType::RegularFile {
             return reply.error(Errno::EPERM);
         }
-        reply_entry(reply, self.0.lock().add(owner, dir, name, kind, mode));
+        reply_entry(reply, self.inodes.lock().add(owner, dir, name, kind, mode));
     }
 
     fn mkdir(
@@ -400,15 +339,15 @@ impl Filesystem for Dlmfs {
         _: &[SecurityContext<'_>],
         reply: ReplyEntry,
     ) {
-        reply_entry(reply, self.0.lock().add(owner, dir, name, FileType::Directory, mode));
+        reply_entry(reply, self.inodes.lock().add(owner, dir, name, FileType::Directory, mode));
     }
 
     fn unlink(&self, _: &Request, dir: INodeNo, name: &OsStr, reply: ReplyEmpty) {
-        reply_empty(reply, self.0.lock().remove(dir, name));
+        reply_empty(reply, self.inodes.lock().remove(dir, name));
     }
 
     fn rmdir(&self, _: &Request, dir: INodeNo, name: &OsStr, reply: ReplyEmpty) {
-        reply_empty(reply, self.0.lock().remove(dir, name));
+        reply_empty(reply, self.inodes.lock().remove(dir, name));
     }
 
     fn rename(
@@ -426,22 +365,34 @@ impl Filesystem for Dlmfs {
     }
 
     fn open(&self, request: &Request, ino: INodeNo, flags: OpenFlags, _: bool, reply: ReplyOpen) {
-        let mut inodes = self.0.lock();
-        match inodes.acquire(ino, flags.0) {
-            Err(Errno::EAGAIN) if flags.0 & libc::O_NONBLOCK != 0 => return reply.error(Errno::ETXTBSY),
-            Err(Errno::EAGAIN) => {}
-            result => return reply_open(reply, result),
-        }
+        let lock = match self.inodes.lock().check_open(ino, flags.0) {
+            Ok(lock) => lock,
+            Err(errno) => return reply.error(errno),
+        };
+        let mode = if flags.0 & libc::O_ACCMODE == libc::O_RDONLY { Mode::Shared } else { Mode::Exclusive };
+        let call = if flags.0 & libc::O_NONBLOCK == 0 { Call::Open(mode) } else { Call::Try(mode) };
 
-        let waiter = inodes.get(ino).map(|lock| Arc::clone(&lock.waiters));
-        let inodes = Arc::clone(&self.0);
-        let thread = request.pid();
-        // If no thread can be started, the dropped reply fails the open with EIO.
-        let _ = thread::Builder::new().name("dlm-wait".into()).spawn(move || {
-            let result = wait_for_lock(&inodes, ino, flags.0, thread);
-            drop(waiter);
-            reply_open(reply, result);
+        let id = request.request_id();
+        let opens = Arc::clone(&self.opens);
+        opens.lock().insert(id, PendingOpen { thread: request.pid(), lock: Arc::clone(&lock), number: 0 });
+        let number = lock.send(call, move |answer| {
+            opens.lock().remove(&id);
+            match answer {
+                Ok(_) => reply.opened(FileHandle(mode as u64), FopenFlags::FOPEN_DIRECT_IO),
+                Err(errno) => reply.error(errno),
+            }
         });
+        self.opens.lock().entry(id).and_modify(|open| open.number = number);
+    }
+
+    /// The kernel reports only the first signal, and a later one may be fatal. EAGAIN makes fuser ask again.
+    fn interrupt(&self, _: &Request, id: RequestId) -> Result<(), Errno> {
+        let Some(open) = self.opens.lock().get(&id).cloned() else { return Ok(()) };
+        let status = procfs::read_text(format!("/proc/{}/status", open.thread)).unwrap_or_default();
+        if SignalSets::parse(&status).is_dying() {
+            open.lock.send(Call::Cancel(open.number), drop);
+        }
+        Err(Errno::EAGAIN)
     }
 
     fn release(
@@ -454,7 +405,11 @@ impl Filesystem for Dlmfs {
         _: bool,
         reply: ReplyEmpty,
     ) {
-        reply_empty(reply, self.0.lock().release(ino, handle));
+        let mode = if handle.0 == Mode::Shared as u64 { Mode::Shared } else { Mode::Exclusive };
+        if let Ok(lock) = self.inodes.lock().lock_name(ino) {
+            lock.send(Call::Close(mode), drop);
+        }
+        reply.ok();
     }
 
     fn read(
@@ -469,8 +424,9 @@ impl Filesystem for Dlmfs {
         reply: ReplyData,
     ) {
         let Some(reply) = ReadReply::accept(request, MOUNT_SPEC.subtype, ino, owner, reply) else { return };
-        match self.0.lock().get(ino) {
-            Ok(lock) => reply.data(read_slice(&lock.lvb, offset, size)),
+        let lock = self.inodes.lock().lock_name(ino);
+        match lock.and_then(|lock| lock.ask(Call::Read).map_err(Errno::from_i32)) {
+            Ok(value) => reply.data(read_slice(&value, offset, size)),
             Err(errno) => reply.error(errno),
         }
     }
@@ -490,8 +446,14 @@ impl Filesystem for Dlmfs {
         // The kernel's dlmfs ignores `O_APPEND`. FUSE, however, passes the file size as the offset of such a
         // write, so use offset 0 instead.
         let offset = if flags.0 & libc::O_APPEND == 0 { offset } else { 0 };
-        match self.0.lock().write(ino, offset, data) {
-            Ok(length) => reply.written(length),
+        // As in the kernel, the data goes to the start of the value. The offset only limits its length.
+        let data = read_slice(data, 0, (VALUE_BYTES as u64).saturating_sub(offset) as u32);
+        if data.is_empty() {
+            return reply.error(Errno::ENOSPC);
+        }
+        let lock = self.inodes.lock().lock_name(ino);
+        match lock.and_then(|lock| lock.ask(Call::Write(data.into())).map_err(Errno::from_i32)) {
+            Ok(_) => reply.written(data.len() as u32),
             Err(errno) => reply.error(errno),
         }
     }
@@ -518,7 +480,7 @@ impl Filesystem for Dlmfs {
     }
 
     fn readdir(&self, _: &Request, ino: INodeNo, _: FileHandle, offset: u64, mut reply: ReplyDirectory) {
-        let mut inodes = self.0.lock();
+        let mut inodes = self.inodes.lock();
         let dir = match inodes.get(ino) {
             Ok(dir) => dir,
             Err(errno) => return reply.error(errno),

@@ -1,16 +1,18 @@
 //! /dlm, the emulated `ocfs2_dlmfs`.
 
+mod cluster;
 mod dlmfs;
-mod lab_locks;
 mod region_pins;
+pub mod table;
+mod table_link;
+mod view_reporter;
 
 use std::path::Path;
 use std::{fs, io};
 
 use rustix::mount::mount_bind;
 
-use self::lab_locks::LabLocks;
-use self::region_pins::RegionPins;
+use self::cluster::{Cluster, Lab};
 use crate::config::TreeSource;
 use crate::file_server::FileSystem;
 use crate::paths::{CONFIG, DLM, backup_mount, in_root};
@@ -19,16 +21,12 @@ use crate::paths::{CONFIG, DLM, backup_mount, in_root};
 pub(crate) fn file_system(root: &Path, trees: &TreeSource) -> io::Result<FileSystem<'static>> {
     fs::create_dir_all(in_root(root, backup_mount(DLM)))?;
     let (tree, lab) = match trees {
-        TreeSource::Mounted { config, runtime, node, lab_nodes, .. } => {
-            (config.clone(), Some((lab_nodes.clone(), runtime.clone(), *node)))
+        TreeSource::Mounted { config, node, lab_nodes, .. } => {
+            (config.clone(), Some(Lab { node: *node, nodes: lab_nodes.clone() }))
         }
         _ => (CONFIG.into(), None),
     };
-    Ok(FileSystem::directory(backup_mount(DLM), |point| {
-        let lab =
-            lab.map(|(names, runtime, node)| LabLocks::open(&runtime, node).map(|locks| (names, locks)));
-        dlmfs::mount(point, Box::new(RegionPins::new(tree, lab.transpose()?)))
-    }))
+    Ok(FileSystem::directory(backup_mount(DLM), |point| dlmfs::mount(point, Cluster::new(tree, lab))))
 }
 
 /// Creates /dlm, and binds the [`file_system`] to it if a cluster is online.

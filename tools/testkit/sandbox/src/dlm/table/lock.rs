@@ -1,0 +1,188 @@
+//! One lock: who holds it, who waits for it, and its value.
+
+use std::collections::BTreeMap;
+
+use super::messages::{Answer, Call, Mode, VALUE_BYTES};
+use super::{Answers, Client};
+
+const DONE: Answer = Ok(Vec::new());
+
+#[derive(Clone)]
+pub(super) struct Lock {
+    value: [u8; VALUE_BYTES],
+    /// The sandboxes that have the lock's file.
+    claims: BTreeMap<Client, Claim>,
+    /// In the order of arrival.
+    waiters: Vec<Waiter>,
+}
+
+#[derive(Clone, Default)]
+struct Claim {
+    /// It outlasts the open files, until another node waits.
+    mode: Option<Mode>,
+    /// The number of open files in each [`Mode`].
+    files: [u64; 2],
+}
+
+impl Claim {
+    fn needed_mode(&self) -> Option<Mode> {
+        [Mode::Exclusive, Mode::Shared].into_iter().find(|mode| self.files[*mode as usize] > 0)
+    }
+}
+
+#[derive(Clone, Copy)]
+struct Waiter {
+    client: Client,
+    number: u64,
+    mode: Mode,
+    is_try: bool,
+}
+
+impl Waiter {
+    fn conflicts_with(self, client: Client, mode: Option<Mode>) -> bool {
+        client.node != self.client.node && mode > self.highest_compatible_mode()
+    }
+
+    fn highest_compatible_mode(self) -> Option<Mode> {
+        (self.mode == Mode::Shared).then_some(Mode::Shared)
+    }
+}
+
+impl Default for Lock {
+    fn default() -> Self {
+        Self { value: [0; VALUE_BYTES], claims: BTreeMap::new(), waiters: Vec::new() }
+    }
+}
+
+impl Lock {
+    pub(super) fn is_unused(&self) -> bool {
+        self.claims.is_empty()
+    }
+
+    /// An open is only queued, and gets its answer from [`serve`](Self::serve).
+    pub(super) fn call(&mut self, client: Client, number: u64, call: Call, answers: &mut Answers) {
+        let answer = match call {
+            Call::Open(mode) | Call::Try(mode) => {
+                self.claims.entry(client).or_default();
+                return self.waiters.push(Waiter {
+                    client,
+                    number,
+                    mode,
+                    is_try: matches!(call, Call::Try(_)),
+                });
+            }
+            Call::Cancel(open) => {
+                self.fail_waiters(libc::EINTR, answers, |waiter| {
+                    (waiter.client, waiter.number) == (client, open)
+                });
+                DONE
+            }
+            Call::Close(mode) => {
+                if let Some(claim) = self.claims.get_mut(&client) {
+                    claim.files[mode as usize] = claim.files[mode as usize].saturating_sub(1);
+                }
+                DONE
+            }
+            Call::Unlink if self.is_used_by(client) => Err(libc::EBUSY),
+            Call::Unlink | Call::Discard => {
+                self.release(client, answers);
+                DONE
+            }
+            Call::Read => Ok(self.value.to_vec()),
+            Call::Write(data) => {
+                // A node that has lost the lock to a recovery must not change what the next holder reads.
+                if self.claims.contains_key(&client) {
+                    self.value.iter_mut().zip(data).for_each(|(byte, new)| *byte = new);
+                }
+                DONE
+            }
+        };
+        answers.push((client, number, answer));
+    }
+
+    fn is_used_by(&self, client: Client) -> bool {
+        self.claims.get(&client).and_then(Claim::needed_mode).is_some()
+            || self.waiters.iter().any(|waiter| waiter.client == client)
+    }
+
+    fn fail_waiters(&mut self, errno: i32, answers: &mut Answers, is_meant: impl Fn(&Waiter) -> bool) {
+        let failed = self.waiters.iter().filter(|waiter| is_meant(waiter));
+        answers.extend(failed.map(|waiter| (waiter.client, waiter.number, Err(errno))));
+        self.waiters.retain(|waiter| !is_meant(waiter));
+    }
+
+    pub(super) fn release(&mut self, client: Client, answers: &mut Answers) {
+        self.claims.remove(&client);
+        self.fail_waiters(libc::ENOENT, answers, |waiter| waiter.client == client);
+    }
+
+    /// Forgets the opens of a client that will never get their answers.
+    pub(super) fn drop_waiters(&mut self, client: Client) {
+        self.waiters.retain(|waiter| waiter.client != client);
+    }
+
+    /// Takes the lock from a client that has been declared down. It may have left an incomplete value.
+    pub(super) fn recover(&mut self, client: Client) {
+        if self.claims.remove(&client).is_some_and(|claim| claim.mode == Some(Mode::Exclusive)) {
+            self.value = [0; VALUE_BYTES];
+        }
+        self.drop_waiters(client);
+    }
+
+    /// Answers the waiters whose turn it is. While the domain `is_stalled`, a node gets only a mode that it has.
+    pub(super) fn serve(&mut self, is_stalled: bool, answers: &mut Answers) {
+        // The highest mode for which each node still waits.
+        let mut earlier = BTreeMap::<u8, (Client, Mode)>::new();
+        for waiter in std::mem::take(&mut self.waiters) {
+            let Waiter { client, number, mode, is_try } = waiter;
+            let own = self.claims.iter().filter(|(holder, _)| holder.node == client.node);
+            let held = own.filter_map(|(_, claim)| claim.mode).max();
+            let is_overtaking =
+                earlier.values().any(|(other, mode)| waiter.conflicts_with(*other, Some(*mode)));
+
+            let is_granted = if held >= Some(mode) {
+                (!is_overtaking).then_some(true)
+            } else if is_stalled || earlier.contains_key(&client.node) {
+                None
+            } else if is_try {
+                // As in the kernel, even a try-lock waits until its node has yielded to an earlier waiter.
+                let must_yield =
+                    earlier.values().any(|(_, wanted)| held.is_some() && *wanted == Mode::Exclusive);
+                (!must_yield).then(|| !is_overtaking && !self.conflicts_with(waiter))
+            } else {
+                (!is_overtaking && self.make_room(waiter)).then_some(true)
+            };
+
+            match is_granted {
+                Some(true) => {
+                    let claim = self.claims.entry(client).or_default();
+                    claim.mode = claim.mode.max(Some(mode));
+                    claim.files[mode as usize] += 1;
+                    answers.push((client, number, DONE));
+                }
+                Some(false) => answers.push((client, number, Err(libc::ETXTBSY))),
+                None => {
+                    self.waiters.push(waiter);
+                    if !is_try {
+                        let (_, wanted) = earlier.entry(client.node).or_insert((client, mode));
+                        *wanted = mode.max(*wanted);
+                    }
+                }
+            }
+        }
+    }
+
+    fn conflicts_with(&self, waiter: Waiter) -> bool {
+        self.claims.iter().any(|(holder, claim)| waiter.conflicts_with(*holder, claim.mode))
+    }
+
+    /// Lowers the modes of other nodes as far as their open files allow. Returns whether that is enough.
+    fn make_room(&mut self, waiter: Waiter) -> bool {
+        for (holder, claim) in &mut self.claims {
+            if waiter.conflicts_with(*holder, claim.mode) {
+                claim.mode = claim.needed_mode().max(waiter.highest_compatible_mode());
+            }
+        }
+        !self.conflicts_with(waiter)
+    }
+}

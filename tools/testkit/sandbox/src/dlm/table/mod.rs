@@ -1,0 +1,166 @@
+//! The table of the locks in /dlm, a state machine without I/O. A lab has one for all its nodes, and any other sandbox
+//! has its own.
+//!
+//! It stands in for the kernel's o2dlm. Locks belong to nodes, and a node loses them only when a member of the domain
+//! declares it down. The table knows no lock masters. Where the kernel's answer depends on them, the request waits.
+
+mod domain;
+mod lock;
+mod messages;
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeSet, HashMap};
+use std::ffi::{OsStr, OsString};
+
+use self::domain::Domain;
+pub(super) use self::messages::VALUE_BYTES;
+pub use self::messages::{Answer, Call, Mode, Request, SOCKET, View};
+
+/// A sandbox. Each has its own files, and those of one node never exclude each other.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
+pub struct Client {
+    /// The node's number in the lab.
+    pub node: u8,
+    /// A number that no other client has had.
+    pub id: u64,
+}
+
+/// Answers, each with its client and the number of its request.
+pub type Answers = Vec<(Client, u64, Answer)>;
+
+/// What keeps running nodes from exchanging messages.
+#[derive(Clone, PartialEq, Debug, Default)]
+pub struct Outages {
+    /// The paused nodes.
+    pub paused: BTreeSet<u8>,
+    /// The senders and receivers of the links that are cut.
+    pub cut: BTreeSet<(u8, u8)>,
+}
+
+impl Outages {
+    fn divide(&self, nodes: &BTreeSet<u8>) -> bool {
+        !self.paused.is_disjoint(nodes)
+            || self.cut.iter().any(|(from, to)| nodes.contains(from) && nodes.contains(to))
+    }
+}
+
+/// The lock table. After each input, call [`take_answers`](Self::take_answers).
+#[derive(Default)]
+pub struct Table {
+    /// A name has several domains only after a live eviction.
+    domains: HashMap<OsString, Vec<Domain>>,
+    views: HashMap<Client, View>,
+    outages: Outages,
+    answers: Answers,
+}
+
+impl Table {
+    /// Handles a request. Each gets exactly one answer, unless its client ends first.
+    pub fn request(&mut self, client: Client, number: u64, request: Request) {
+        match request {
+            Request::Call(domain, lock, call) => {
+                match self.domains.get_mut(&domain).into_iter().flatten().find(|domain| domain.has(client)) {
+                    Some(domain) => domain.call(client, number, &lock, call, &mut self.answers),
+                    None => self.answers.push((client, number, Err(libc::ENOENT))),
+                }
+                return;
+            }
+            Request::Join(name) => self.join(client, &name),
+            Request::Leave(name) => {
+                for domain in self.domains.get_mut(&name).into_iter().flatten() {
+                    domain.leave(client, &mut self.answers);
+                }
+                self.settle(&name);
+            }
+            Request::View(view) => {
+                for (name, domains) in &mut self.domains {
+                    let own = domains.iter_mut().find(|domain| domain.has(client));
+                    let split_off = own.map(|domain| domain.set_view(client, up_in(&view, name)));
+                    domains.extend(split_off.into_iter().flatten());
+                }
+                self.views.insert(client, view);
+                self.update(|_, _| {});
+            }
+        }
+        self.answers.push((client, number, Ok(Vec::new())));
+    }
+
+    /// A sandbox has ended. Its domains wait until [`end`](Self::end) tells how.
+    pub fn silence(&mut self, client: Client) {
+        self.update(|domain, _| domain.silence(client));
+    }
+
+    /// A sandbox has ended. If its node is still running, that is an unmount.
+    pub fn end(&mut self, client: Client, is_node_running: bool) {
+        self.views.remove(&client);
+        self.update(
+            |domain, answers| {
+                if is_node_running { domain.leave(client, answers) } else { domain.lose(client) }
+            },
+        );
+    }
+
+    /// A node has shut down cleanly, which unmounts its /dlm.
+    pub fn shut_down(&mut self, node: u8) {
+        self.update(|domain, answers| domain.shut_down(node, answers));
+    }
+
+    /// A node has booted.
+    pub fn boot(&mut self, node: u8) {
+        self.update(|domain, _| domain.reboot(node));
+    }
+
+    /// Replaces the current outages.
+    pub fn set_outages(&mut self, outages: Outages) {
+        if outages != self.outages {
+            self.outages = outages;
+            self.update(|_, _| {});
+        }
+    }
+
+    /// Returns the answers that have become due.
+    pub fn take_answers(&mut self) -> Answers {
+        std::mem::take(&mut self.answers)
+    }
+
+    fn join(&mut self, client: Client, name: &OsString) {
+        let up = self.views.get(&client).map(|view| up_in(view, name)).unwrap_or_default();
+        let domains = self.domains.entry(name.clone()).or_default();
+        let own = domains.iter().position(|domain| domain.has_node(client.node));
+        let index =
+            own.or_else(|| domains.iter().position(|domain| !domain.is_split_off())).unwrap_or_else(|| {
+                domains.push(Domain::default());
+                domains.len() - 1
+            });
+        domains[index].join(client, up);
+        self.settle(name);
+    }
+
+    fn update(&mut self, change: impl Fn(&mut Domain, &mut Answers)) {
+        for domain in self.domains.values_mut().flatten() {
+            change(domain, &mut self.answers);
+        }
+        for name in Vec::from_iter(self.domains.keys().cloned()) {
+            self.settle(&name);
+        }
+    }
+
+    fn settle(&mut self, name: &OsStr) {
+        let Some(domains) = self.domains.get_mut(name) else { return };
+        domains.retain_mut(|domain| {
+            domain.settle(&self.outages, &mut self.answers);
+            !domain.is_unused()
+        });
+        if domains.is_empty() {
+            self.domains.remove(name);
+        }
+    }
+}
+
+/// The nodes that are up for a domain: those in the region of its name, or in any region if there is none.
+fn up_in(view: &View, domain: &OsStr) -> BTreeSet<u8> {
+    let is_own = |region: &Option<String>| region.as_deref().is_some_and(|region| domain == region);
+    let has_region = view.iter().any(|(region, _)| is_own(region));
+    view.iter().filter(|(region, _)| !has_region || is_own(region)).map(|(_, node)| *node).collect()
+}
