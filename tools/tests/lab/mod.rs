@@ -13,6 +13,7 @@ mod follow_logs;
 mod impairment;
 mod leaving;
 mod lifecycle;
+mod locks;
 mod manual_faults;
 mod network_interfaces;
 mod node_commands;
