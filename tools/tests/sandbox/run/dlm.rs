@@ -79,7 +79,7 @@ fn a_lock_excludes_the_other_nodes_of_a_lab() {
     labs.up_fast("--nodes 2");
     let while_held = |mode: &str, node: u8| {
         let held = labs.path(format!("held{mode}{node}"));
-        let script = format!("{LOCK}; touch /dlm/R/lock; exec 3{mode}/dlm/R/lock; touch \"$0\"; cat");
+        let script = format!("{LOCK}; lock O_RDONLY >&2; exec 3{mode}/dlm/R/lock; touch \"$0\"; cat");
         let mut holder = labs.command("lab run 1 -- sh -ec");
         let mut holder = holder.arg(script).arg(&held).stdin(Stdio::piped()).spawn().unwrap();
         until("n1 holds the lock", || held.exists());
