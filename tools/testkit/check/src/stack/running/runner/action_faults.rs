@@ -1,7 +1,7 @@
 //! Follows the faults at [actions](uo2cb_lab::actions), which the supervisor applies, and ends the holds that wait for
 //! the peers to rejoin.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use uo2cb_fast_clock::unix_now;
@@ -17,6 +17,8 @@ use super::Runner;
 pub(super) struct ActionFaults {
     /// By how much a fault may hold its caller longer than planned, by number. The entry goes when the hold is ended.
     extensions: BTreeMap<usize, Duration>,
+    /// The holds that the check has ended, until the supervisor reports their exact length.
+    ending: BTreeSet<usize>,
 }
 
 impl ActionFaults {
@@ -76,7 +78,8 @@ impl<'a> Runner<'a> {
         }
 
         let Some(ended) = hit.ended.filter(|ended| *ended > hit.time) else { return };
-        if self.action_faults.extensions.remove(&step.number).is_some() {
+        let ActionFaults { extensions, ending } = &mut self.action_faults;
+        if extensions.remove(&step.number).is_some() || ending.remove(&step.number) {
             self.record_hold_time(step, ended.unix().saturating_sub(hit.time.unix()));
         }
         self.deadlines.restart_idle_time();
@@ -111,6 +114,7 @@ impl<'a> Runner<'a> {
         for (step, hit) in Vec::from_iter(self.holds()) {
             if self.action_faults.is_extended(step.number) && is_over(self, step, hit) {
                 self.action_faults.extensions.remove(&step.number);
+                self.action_faults.ending.insert(step.number);
                 self.record_hold_time(step, unix_now(None).saturating_sub(hit.time.unix()));
                 send_request(&self.lab_dir, LabRequest::EndFault { number: step.number })?;
             }
