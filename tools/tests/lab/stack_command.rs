@@ -97,7 +97,7 @@ fn a_stop_lets_the_commands_exit_while_the_tree_works(user: User) {
     let mut deaf =
         labs.command("lab run 1 -- sh -c").arg("trap '' TERM; touch deaf.ready; sleep 600").spawn().unwrap();
     for name in ["stack", "daemon", "own", "deaf"] {
-        until(name, || labs.path(&format!("{name}.ready")).exists());
+        until(name, || labs.path(format!("{name}.ready")).exists());
     }
 
     labs.ok("lab stop 1");

@@ -49,7 +49,8 @@ impl Supervisor {
                 self.stop_node(incarnation.0);
             }
             (FaultKind::KillStack | FaultKind::TermStack | FaultKind::HangStack, Some(_)) => {
-                if self.signal_stack(incarnation.0, &fault.kind) {
+                let has_hit = self.signal_stack(incarnation.0, &fault.kind);
+                if has_hit {
                     self.schedule.record_effect(number);
                     self.journal.record_schedule(&self.schedule);
                 }
