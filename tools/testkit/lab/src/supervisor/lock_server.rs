@@ -19,6 +19,8 @@ use uo2cb_sandbox::lock_table::{Call, Client, Outages, Request, Table};
 use uo2cb_sys::process_handle::ProcessHandle;
 use uo2cb_sys::process_tree;
 
+use super::lock_views::ViewWatch;
+use super::node::Incarnation;
 use super::{Event, Supervisor};
 
 const MAX_REQUEST_BYTES: u64 = 1 << 20;
@@ -33,6 +35,8 @@ struct State {
     table: Table,
     connections: HashMap<Client, Connection>,
     last_id: u64,
+    /// Whether the table gets the events of each node's current boot. The node's first sandbox sees to that.
+    is_watched: HashMap<u8, Arc<Mutex<bool>>>,
 }
 
 struct Connection {
@@ -53,7 +57,10 @@ impl LockServer {
     }
 
     pub(super) fn record_boot(&self, node: u8) {
-        self.update(|state| state.table.boot(node));
+        self.update(|state| {
+            state.is_watched.remove(&node);
+            state.table.boot(node);
+        });
     }
 
     pub(super) fn record_shutdown(&self, node: u8) {
@@ -120,7 +127,7 @@ impl State {
 }
 
 impl Supervisor {
-    /// If the node is down or no thread can be started, the sandbox sees the connection close.
+    /// If the node does not answer or no thread can be started, the sandbox sees the connection close.
     pub(super) fn accept_lock_client(&self, num: u8, socket: UnixStream) {
         let Some(node) = self.nodes.iter().find(|node| node.num == num) else { return };
         let Some(pid) = node.pid() else { return };
@@ -128,7 +135,19 @@ impl Supervisor {
 
         let (server, events) = (self.locks.clone(), self.sender.clone());
         let (incarnation, control_socket) = (node.incarnation(), self.lab_dir.control_socket(pid));
+        let names = self.layout.cluster.members.iter().map(|member| member.name.clone()).collect();
+        let is_watched = Arc::clone(server.0.lock().is_watched.entry(num).or_default());
+
         let _ = spawn("lock-requests", move || {
+            let receiver = server.clone();
+            let report = move |view| receiver.update(|state| state.table.set_view(num, view));
+            let mut is_watched = is_watched.lock();
+            *is_watched = *is_watched || ViewWatch { socket: control_socket.clone(), names, report }.start();
+            if !*is_watched {
+                return;
+            }
+            drop(is_watched);
+
             let client = server.serve(num, socket);
             // A sandbox may exit because its node has fenced itself, before the node's process does.
             let has_survived = responds(&control_socket) || !process.has_exited(EXIT_TIMEOUT);
@@ -137,7 +156,7 @@ impl Supervisor {
     }
 
     /// `survivor` is the node's incarnation, if its daemon has outlived the sandbox.
-    pub(super) fn end_lock_client(&self, client: Client, survivor: Option<super::Incarnation>) {
+    pub(super) fn end_lock_client(&self, client: Client, survivor: Option<Incarnation>) {
         let is_running =
             self.nodes.iter().any(|node| Some(node.incarnation()) == survivor && !node.is_signaled());
         self.locks.update(|state| state.table.end(client, is_running));

@@ -12,6 +12,7 @@ mod faults;
 mod held_fences;
 mod journal;
 mod lock_server;
+mod lock_views;
 mod manual_faults;
 mod network;
 mod node;

@@ -10,7 +10,6 @@ use uo2cb_control::{Client, Failure, Found, sockets_in};
 use super::region_pins::Hold;
 use super::table::Request;
 use super::table_link::TableLink;
-use super::view_reporter::ViewReporter;
 use crate::paths::RUNTIME_DIR;
 
 /// The lab of a sandbox's node.
@@ -31,19 +30,17 @@ pub(super) struct Cluster {
     table: Option<TableLink>,
     /// The holds by region. Domains share them, because a node limits the number of its clients.
     holds: HashMap<String, Weak<Hold>>,
-    reporter: Weak<ViewReporter>,
 }
 
 /// What a domain needs for as long as it exists. Dropping it waits until the node has released the region.
 pub(super) struct Membership {
     pub(super) table: TableLink,
-    _reporter: Option<Arc<ViewReporter>>,
     _hold: Option<Arc<Hold>>,
 }
 
 impl Cluster {
     pub(super) fn new(tree: PathBuf, lab: Option<Lab>) -> Self {
-        Self { tree, socket: None, lab, table: None, holds: HashMap::new(), reporter: Weak::new() }
+        Self { tree, socket: None, lab, table: None, holds: HashMap::new() }
     }
 
     pub(super) fn join(&mut self, domain: &OsStr) -> Result<Membership, Failure> {
@@ -54,15 +51,8 @@ impl Cluster {
             (None, None) => self.table.insert(TableLink::own()).clone(),
         };
 
-        let mut reporter = self.reporter.upgrade();
-        if let (None, Some(lab)) = (&reporter, &self.lab) {
-            let socket = self.socket.clone().ok_or(Failure::Closed)?;
-            let started = reporter.insert(ViewReporter::start(socket, table.clone(), lab.nodes.clone())?);
-            self.reporter = Arc::downgrade(started);
-        }
-
         table.ask(Request::Join(domain.into())).map_err(std::io::Error::from_raw_os_error)?;
-        Ok(Membership { table, _reporter: reporter, _hold: hold })
+        Ok(Membership { table, _hold: hold })
     }
 
     /// Returns `None` if the node has exited.

@@ -5,7 +5,6 @@ mod dlmfs;
 mod region_pins;
 pub mod table;
 mod table_link;
-mod view_reporter;
 
 use std::path::Path;
 use std::{fs, io};

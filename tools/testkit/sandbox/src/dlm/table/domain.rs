@@ -128,15 +128,18 @@ impl Domain {
         }
     }
 
-    /// Handles the events that have led to a member's new view. Returns the domains of the nodes that it has evicted.
-    pub(super) fn set_view(&mut self, client: Client, up: BTreeSet<u8>) -> Vec<Self> {
-        let Some(member) = self.members.get_mut(&client) else { return Vec::new() };
-        let old = std::mem::replace(&mut member.up, up.clone());
-        let outdated = member.outdated.clone();
-        member.outdated.retain(|node| up.contains(node));
+    /// Handles the events that have led to a node's new view. Returns the domains of the nodes that it has evicted.
+    pub(super) fn set_view(&mut self, observer: u8, up: &BTreeSet<u8>) -> Vec<Self> {
+        let (mut old, mut outdated) = (BTreeSet::new(), BTreeSet::<u8>::new());
+        let own = self.members.iter_mut().filter(|(client, _)| client.node == observer);
+        for (_, member) in own.filter(|(_, member)| member.state == State::Live) {
+            old = std::mem::replace(&mut member.up, up.clone());
+            outdated.extend(&member.outdated);
+            member.outdated.retain(|node| up.contains(node));
+        }
 
         let mut split_off = Vec::new();
-        for &node in old.difference(&up).filter(|node| **node != client.node) {
+        for &node in old.difference(up).filter(|node| **node != observer) {
             if !outdated.contains(&node) {
                 split_off.extend(self.has_node(node).then(|| self.copy_for(node)));
                 self.lose_all(|member| member.node == node);

@@ -1,6 +1,5 @@
 //! What a sandbox and the lock table say to each other.
 
-use std::collections::BTreeSet;
 use std::ffi::OsString;
 
 use serde::{Deserialize, Serialize};
@@ -23,14 +22,9 @@ pub enum Mode {
     Exclusive,
 }
 
-/// The nodes that are up on a node, each with its region. The disk heartbeat names no region.
-pub type View = BTreeSet<(Option<String>, u8)>;
-
 /// A request of a sandbox.
 #[derive(Debug, Serialize, Deserialize)]
 pub enum Request {
-    /// The sandbox's node has had an up or a down event.
-    View(View),
     /// mkdir(2) of a domain.
     Join(OsString),
     /// rmdir(2) of a domain.

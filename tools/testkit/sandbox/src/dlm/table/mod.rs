@@ -15,7 +15,7 @@ use std::ffi::{OsStr, OsString};
 
 use self::domain::Domain;
 pub(super) use self::messages::VALUE_BYTES;
-pub use self::messages::{Answer, Call, Mode, Request, SOCKET, View};
+pub use self::messages::{Answer, Call, Mode, Request, SOCKET};
 
 /// A sandbox. Each has its own files, and those of one node never exclude each other.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
@@ -28,6 +28,9 @@ pub struct Client {
 
 /// Answers, each with its client and the number of its request.
 pub type Answers = Vec<(Client, u64, Answer)>;
+
+/// The nodes that are up on a node, each with its region. The disk heartbeat names no region.
+pub type View = BTreeSet<(Option<String>, u8)>;
 
 /// What keeps running nodes from exchanging messages.
 #[derive(Clone, PartialEq, Debug, Default)]
@@ -50,7 +53,7 @@ impl Outages {
 pub struct Table {
     /// A name has several domains only after a live eviction.
     domains: HashMap<OsString, Vec<Domain>>,
-    views: HashMap<Client, View>,
+    views: HashMap<u8, View>,
     outages: Outages,
     answers: Answers,
 }
@@ -73,17 +76,19 @@ impl Table {
                 }
                 self.settle(&name);
             }
-            Request::View(view) => {
-                for (name, domains) in &mut self.domains {
-                    let own = domains.iter_mut().find(|domain| domain.has(client));
-                    let split_off = own.map(|domain| domain.set_view(client, up_in(&view, name)));
-                    domains.extend(split_off.into_iter().flatten());
-                }
-                self.views.insert(client, view);
-                self.update(|_, _| {});
-            }
         }
         self.answers.push((client, number, Ok(Vec::new())));
+    }
+
+    /// A node has had an up or a down event.
+    pub fn set_view(&mut self, node: u8, view: View) {
+        for (name, domains) in &mut self.domains {
+            let own = domains.iter_mut().find(|domain| domain.has_node(node));
+            let split_off = own.map(|domain| domain.set_view(node, &up_in(&view, name)));
+            domains.extend(split_off.into_iter().flatten());
+        }
+        self.views.insert(node, view);
+        self.update(|_, _| {});
     }
 
     /// A sandbox has ended. Its domains wait until [`end`](Self::end) tells how.
@@ -93,7 +98,6 @@ impl Table {
 
     /// A sandbox has ended. If its node is still running, that is an unmount.
     pub fn end(&mut self, client: Client, is_node_running: bool) {
-        self.views.remove(&client);
         self.update(
             |domain, answers| {
                 if is_node_running { domain.leave(client, answers) } else { domain.lose(client) }
@@ -125,7 +129,7 @@ impl Table {
     }
 
     fn join(&mut self, client: Client, name: &OsString) {
-        let up = self.views.get(&client).map(|view| up_in(view, name)).unwrap_or_default();
+        let up = self.views.get(&client.node).map(|view| up_in(view, name)).unwrap_or_default();
         let domains = self.domains.entry(name.clone()).or_default();
         let own = domains.iter().position(|domain| domain.has_node(client.node));
         let index =

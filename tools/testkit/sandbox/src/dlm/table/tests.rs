@@ -32,7 +32,7 @@ impl Lab {
     }
 
     fn see(&mut self, client: Client, up: &[u8]) {
-        self.request(client, Request::View(up.iter().map(|node| (Some("R".into()), *node)).collect()));
+        self.table.set_view(client.node, up.iter().map(|node| (Some("R".into()), *node)).collect());
     }
 
     fn join(&mut self, client: Client, up: &[u8]) {
@@ -140,7 +140,7 @@ fn a_symlink_in_another_region_does_not_keep_a_node_up() {
     let open = lab.open(N1);
     lab.table.end(N2, false);
 
-    lab.request(N1, Request::View([(Some("R".into()), 1), (Some("R2".into()), 2)].into()));
+    lab.table.set_view(1, [(Some("R".into()), 1), (Some("R2".into()), 2)].into());
     assert!(lab.is_granted(open));
 }
 
@@ -201,6 +201,6 @@ fn nodes_exclude_each_other_and_every_waiter_gets_its_turn() {
         assert_eq!(opens, [], "seed {seed}");
 
         clients.into_iter().for_each(|client| lab.table.end(client, true));
-        assert!(lab.table.domains.is_empty() && lab.table.views.is_empty(), "seed {seed}");
+        assert!(lab.table.domains.is_empty(), "seed {seed}");
     }
 }
