@@ -121,7 +121,10 @@ fn a_blocking_open_waits_for_the_other_node() {
 #[test]
 fn a_node_that_is_stopped_releases_its_locks() {
     let labs = Labs::of(User::Current);
-    labs.ok("lab up --nodes 2");
+    labs.ok("lab up --nodes 2 --mode user");
+    for node in [1, 2] {
+        labs.sh(node, "ln -s $PWD/node/* heartbeat/R");
+    }
     let script = "mkdir /dlm/R; exec 3<>/dlm/R/lock; touch held; sleep 600";
     let mut holder = labs.command("lab run 2 --shared-namespaces -- sh -ec");
     let _holder = KillOnDrop(holder.arg(script).spawn().unwrap());
