@@ -17,8 +17,8 @@ type Row = (&'static str, Outcome);
 
 /// The commands whose result differs for an ordinary user.
 const UNPRIVILEGED_OVERRIDES: [Row; 1] = [
-    // ioprio_set(2) grants the real-time class only to the host's root.
-    ("ocfs2_hb_ctl -P -d /dev/sdx", Fails("Operation not permitted")),
+    // ioprio_set(2) grants the real-time class only to the host's root. The tool ignores the status of ionice.
+    ("ocfs2_hb_ctl -P -d /dev/sdx", Works("Operation not permitted")),
 ];
 
 /// The value of `$MKFS` in the commands below.
