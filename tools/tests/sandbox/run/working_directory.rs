@@ -70,7 +70,9 @@ run 'mount --bind /dev/null out'; cat out => 0 6
 (dir=$PWD; cd /tmp; run "echo 7 >$dir/out && rm $dir/out"); cat out => 0 6
 uo fail-each -- sh -c 'echo 8 >out && cat /sys/fs/o2cb/interface_revision' >/dev/null; cat out => 6
 uo run --share out -- true; cat out => 0 6
-run 'rm out && mkdir out'; test -e out || echo gone => 0 gone
+run 'mkdir dir && mv out dir'; cat out => 0 6
+run 'rm out && mkdir out'; cat out => 0 6
+run 'rm out'; test -e out || echo gone => 0 gone
 run 'truncate -s 1T sparse'; run 'echo text >>sparse'; tail -c 5 sparse => 0 0 text
 find . -maxdepth 1 -type f => ./sparse
 "#;
