@@ -259,7 +259,10 @@ impl NewFiles {
             let entry = entry?;
             let name = OsStr::from_bytes(entry.file_name().to_bytes());
             if entry.file_type() != FileType::RegularFile {
-                entries.insert(name.into(), Entry::Other);
+                // An overlay records a removal as a device file in its layer.
+                if !matches!(statat(&self.in_sandbox, name, AtFlags::SYMLINK_NOFOLLOW), Err(Errno::NOENT)) {
+                    entries.insert(name.into(), Entry::Other);
+                }
                 continue;
             }
 
