@@ -29,6 +29,20 @@ fn the_groups_of_real_root_change() {
 
 #[test]
 #[ignore = "host tier: needs root, to switch to another user"]
+fn a_call_that_could_not_have_its_effect_fails() {
+    require_sandbox(User::Nobody);
+
+    let (_env, command) = User::Nobody.command(&[]);
+    let rows = "
+        setpriv --groups 7 true 2>&1 | grep -o 'not permitted' => not permitted
+        setpriv --groups 0,65534 true 2>&1 | grep -o 'not permitted' => not permitted
+        setpriv --bounding-set -setgid setpriv --groups 0 true 2>&1 | grep -o 'not permitted' => not permitted
+        unshare --map-root-user setpriv --groups 0 true 2>&1 | grep -o 'not permitted' => not permitted";
+    check_table(command, rows);
+}
+
+#[test]
+#[ignore = "host tier: needs root, to switch to another user"]
 fn runuser_runs_a_command_only_as_root() {
     require_sandbox(User::Nobody);
     require_file("/sbin/runuser");

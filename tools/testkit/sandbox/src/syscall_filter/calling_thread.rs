@@ -1,4 +1,4 @@
-//! Inspects the thread that made an intercepted mount-related call, and changes mounts on its behalf.
+//! Inspects the thread that made an intercepted call, and changes mounts on its behalf.
 
 use std::ffi::{CStr, CString};
 use std::os::fd::{AsFd, OwnedFd};
@@ -9,7 +9,7 @@ use rustix::fs::{Mode, OFlags, openat};
 use rustix::io::Errno;
 use rustix::mount::{MountFlags, MoveMountFlags, UnmountFlags, mount, move_mount, unmount};
 use rustix::process::{chroot, fchdir};
-use rustix::thread::{UnshareFlags, move_into_link_name_space};
+use rustix::thread::{CapabilitySet, UnshareFlags, move_into_link_name_space};
 use uo2cb_sys::mountinfo::Mounts;
 use uo2cb_sys::procfs;
 use uo2cb_sys::statx::{self, FileId};
@@ -19,8 +19,6 @@ use crate::support::errors::errno;
 use crate::support::mount_helpers::stop_mount_propagation;
 use crate::support::unshare::unshare;
 use crate::support::{locked_mounts, run_in_child};
-
-const CAP_SYS_ADMIN: u32 = 21;
 
 pub(super) struct CallingThread<'a> {
     pub(super) resolver: &'a Resolver,
@@ -53,8 +51,13 @@ impl CallingThread<'_> {
     /// Whether the thread has the same right to mount as this process. Only then may this process act on its
     /// behalf.
     pub(super) fn may_mount(&self) -> Result<bool, Errno> {
+        self.has_capability(CapabilitySet::SYS_ADMIN)
+    }
+
+    /// Whether the thread has `capability` in this process's user namespace.
+    pub(super) fn has_capability(&self, capability: CapabilitySet) -> Result<bool, Errno> {
         let capabilities = procfs::set(&String::from_utf8_lossy(&self.read("status")?), "CapEff");
-        let is_capable = capabilities.is_some_and(|set| set >> CAP_SYS_ADMIN & 1 == 1);
+        let is_capable = capabilities.is_some_and(|set| set & capability.bits() != 0);
         Ok(is_capable && self.other_namespaces(&["user"])?.is_empty())
     }
 

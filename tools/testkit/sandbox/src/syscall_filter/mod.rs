@@ -1,6 +1,6 @@
-//! The command's seccomp filter. It emulates [`statfs`] and the ioctls of disks, and checks the calls that could change
-//! the host despite the sandbox's namespaces, mounts and reduced capabilities. A process can have only one filter
-//! with a listener, so these jobs share it.
+//! The command's seccomp filter. It emulates [`statfs`], setgroups(2) and the ioctls of disks, and checks the calls that
+//! could change the host despite the sandbox's namespaces, mounts and reduced capabilities. A process can have only one
+//! filter with a listener, so these jobs share it.
 //!
 //! Some calls are always refused. If the decision depends on a path or a descriptor, the filter passes the call to a
 //! supervisor, which is the sandbox's init process. [`seccomp::on_spawn`] makes the child install the filter just before
@@ -16,6 +16,7 @@
 //!   not a mount point, no file system can be remounted or frozen.
 
 mod calling_thread;
+mod groups;
 pub mod handler_pool;
 pub(crate) mod host_mount_table;
 mod mount_calls;
@@ -30,6 +31,7 @@ use std::sync::Arc;
 use rustix::io::Errno;
 use rustix::mount::OpenTreeFlags;
 
+use self::calling_thread::CallingThread;
 use self::mount_calls::SUPERBLOCK_REQUESTS;
 use self::resolve::Resolver;
 use self::seccomp::{Action, Rule};
@@ -74,10 +76,8 @@ pub(crate) fn rules() -> Vec<Rule> {
     let no_audit = Rule::new(libc::SYS_socket, Action::Fail(Errno::PROTONOSUPPORT));
     rules.push(no_audit.when(0, libc::AF_NETLINK as u32).when(2, libc::NETLINK_AUDIT as u32));
 
-    // Programs expect that root can set its groups, and some give up silently otherwise. The user namespace has only
-    // one group, so there is none to add.
     if is_setgroups_denied() {
-        rules.push(Rule::new(libc::SYS_setgroups, Action::Skip));
+        rules.push(Rule::new(libc::SYS_setgroups, Action::Notify));
     }
     rules
 }
@@ -97,6 +97,9 @@ pub(crate) fn serve(listener: OwnedFd, trees: Vec<TypedTree>, partitions: IoctlH
                 Some(Err(errno)) => Err(errno),
                 None => Ok(Outcome::Continue),
             },
+            None if i64::from(call.number) == libc::SYS_setgroups => {
+                groups::set(&CallingThread { resolver: &resolver, id: call.thread }, call)
+            }
             _ => mount_calls::examine(&resolver, call),
         };
         outcome.unwrap_or_else(Outcome::Fails)

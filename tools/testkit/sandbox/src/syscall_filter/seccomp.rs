@@ -30,8 +30,6 @@ pub(crate) enum Action {
     /// Passes the call to the supervisor.
     Notify,
     Fail(Errno),
-    /// Returns 0 without making the call.
-    Skip,
 }
 
 /// Selects calls by their number and by the low 32 bits of their arguments.
@@ -69,7 +67,6 @@ impl Rule {
         program.push(ret(match self.action {
             Action::Notify => libc::SECCOMP_RET_USER_NOTIF,
             Action::Fail(errno) => libc::SECCOMP_RET_ERRNO | errno.raw_os_error() as u32,
-            Action::Skip => libc::SECCOMP_RET_ERRNO,
         }));
     }
 }
