@@ -56,6 +56,18 @@ fn a_crash_before_the_join_is_a_warning() {
 
 #[needs(Fuse, Namespaces)]
 #[test]
+fn a_verdict_without_evidence_names_the_crash_before_the_join() {
+    let labs = Labs::with_namespaces(User::Current);
+    start_lab(&labs, "mkdir /run/tried 2> /dev/null && exit 3; echo restarted; exec sleep infinity");
+    await_output(&labs, "restarted", 1);
+
+    let (_, error) = expect_exit(&mut labs.command("lab status --check"), 3);
+
+    assert_contains_all(&error, &["INCONCLUSIVE: the stack on n1 exited with status 3"]);
+}
+
+#[needs(Fuse, Namespaces)]
+#[test]
 fn the_exit_of_a_member_is_a_violation_that_a_wait_names() {
     let labs = Labs::with_namespaces(User::Current);
     start_lab(&labs, &format!("[ -e /run/tried ] && exec sleep infinity; touch /run/tried; {JOIN}"));
