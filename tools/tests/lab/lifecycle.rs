@@ -125,7 +125,7 @@ fn the_directory_is_private_only_while_the_lab_runs() {
     assert_eq!(mode("begun"), 0o2750, "the directory's mode is {:o} instead of 2750", mode("begun"));
 }
 
-/// The test plays a killed supervisor whose last thread has not exited yet.
+/// The test imitates a killed supervisor whose last thread has not exited yet.
 #[needs(Fuse, Namespaces)]
 #[test]
 fn a_connection_that_closes_without_an_answer_is_no_lab() {

@@ -1,5 +1,5 @@
-# Runs on a node, and makes the calls on /dlm that play.py asks for. Each open has a process of its own, so that it can
-# wait. A request is "NAME CALL ARGUMENT...", and its answer "NAME TEXT".
+# Runs on a node, and makes the calls on /dlm that run_scenario.py asks for. Each open has a process of its own, so
+# that it can wait. A request is "NAME CALL ARGUMENT...", and its answer "NAME TEXT".
 use strict;
 use warnings;
 use Errno;

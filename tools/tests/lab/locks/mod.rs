@@ -1,23 +1,23 @@
 //! Compares the locks in a lab's /dlm with the kernel's.
 //!
-//! Each scenario holds the kernel's answers, and the vm tier checks that they are still current. `play.py` describes
-//! the format.
+//! Each scenario holds the kernel's answers, and the vm tier checks that they are still current. `run_scenario.py`
+//! describes the format.
 
 use std::process::Command;
 
 use crate::common::labs::Labs;
 use crate::common::text;
 
-fn player(labs: &Labs, scenario: &str) -> Command {
+fn runner(labs: &Labs, scenario: &str) -> Command {
     let dir = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/lab/locks");
     let mut command = labs.external("python3");
-    command.arg(format!("{dir}/play.py")).arg(format!("{dir}/{}.txt", scenario.replace('_', "-")));
+    command.arg(format!("{dir}/run_scenario.py")).arg(format!("{dir}/{}.txt", scenario.replace('_', "-")));
     command.env("PATH", format!("{}:/usr/sbin:/sbin", labs.search_path()));
     command
 }
 
-fn assert_as_recorded(player: &mut Command) {
-    let output = player.output().unwrap();
+fn assert_as_recorded(runner: &mut Command) {
+    let output = runner.output().unwrap();
     assert!(output.status.success(), "{}{}", text(&output.stdout), text(&output.stderr));
 }
 
@@ -30,7 +30,7 @@ macro_rules! scenarios {
             #[needs(Fuse, Namespaces)]
             #[test]
             fn lab() {
-                assert_as_recorded(&mut player(&Labs::with_namespaces(User::Current), stringify!($name)));
+                assert_as_recorded(&mut runner(&Labs::with_namespaces(User::Current), stringify!($name)));
             }
 
             #[cfg(target_arch = "x86_64")]
@@ -39,7 +39,7 @@ macro_rules! scenarios {
             fn kernel() {
                 let labs = Labs::of(User::Current);
                 let options = ["--vm", "--append", "norandmaps", "--kernel-image"];
-                assert_as_recorded(player(&labs, stringify!($name)).args(options).arg(crate::common::kernel()));
+                assert_as_recorded(runner(&labs, stringify!($name)).args(options).arg(crate::common::kernel()));
             }
         }
     )*};

@@ -88,7 +88,7 @@ enum Event {
     /// A node has received the rule of a fault at an action, or has gone down.
     RuleInstalled,
     Hit(Hit),
-    /// The thread that watched such a rule has ended.
+    /// The thread that watched such a rule has exited.
     RuleRemoved,
     /// A fault could not be injected. The string gives the reason.
     FaultFailed(String),
@@ -99,7 +99,7 @@ enum Event {
     Request(LabRequest, UnixStream),
     /// A sandbox on this node has created its first domain in /dlm.
     LockClient(u8, UnixStream),
-    /// Such a sandbox has ended. The incarnation is its node's, unless that has exited too.
+    /// Such a sandbox has exited. The incarnation is its node's, unless that has exited too.
     LockClientEnded(lock_table::Client, Option<Incarnation>),
     Shutdown(String),
     /// The background work of [`Supervisor::run_while_serving`] has finished.

@@ -22,14 +22,14 @@ struct Member {
     state: State,
     /// The nodes that are up on the member's node.
     up: BTreeSet<u8>,
-    /// Those of them whose next down event is about a member that has already been lost.
+    /// The nodes among them whose next down event is about a member that has already been lost.
     outdated: BTreeSet<u8>,
 }
 
 #[derive(Clone, Copy, PartialEq)]
 enum State {
     Live,
-    /// The sandbox has ended, and it is not yet known whether its node has too.
+    /// The sandbox has exited, and it is not yet known whether its node has too.
     Silent,
     Lost,
     /// Lost, and its node has booted again.

@@ -91,12 +91,12 @@ impl Table {
         self.update(|_, _| {});
     }
 
-    /// A sandbox has ended. Its domains wait until [`end`](Self::end) tells how.
+    /// A sandbox has exited. Its domains wait until [`end`](Self::end) tells how.
     pub fn silence(&mut self, client: Client) {
         self.update(|domain, _| domain.silence(client));
     }
 
-    /// A sandbox has ended. If its node is still running, that is an unmount.
+    /// A sandbox has exited. If its node is still running, that is an unmount.
     pub fn end(&mut self, client: Client, is_node_running: bool) {
         self.update(
             |domain, answers| {

@@ -167,7 +167,7 @@ impl Runner<'_> {
             .map_or(StackPhase::Absent, |stack| stack.phase)
     }
 
-    /// Handles the stacks that have ended since the `previous` snapshot.
+    /// Handles the stacks that have exited since the `previous` snapshot.
     fn apply_stack_changes(&mut self, previous: &LabSnapshot) {
         for (num, stack) in &self.snapshot.stacks {
             let before = previous.stacks.get(num).cloned().unwrap_or_default();

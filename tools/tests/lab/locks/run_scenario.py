@@ -1,6 +1,6 @@
-"""Plays a scenario in a new lab, prints the answers, and fails if one is not the expected one.
+"""Runs a scenario in a new lab, prints the answers, and fails if one is not the expected one.
 
-Usage: play.py SCENARIO [OPTION...]. The options are added to those of `lab up`, such as --vm.
+Usage: run_scenario.py SCENARIO [OPTION...]. The options are added to those of `lab up`, such as --vm.
 
 A line of a scenario is one of these steps:
 
@@ -25,7 +25,7 @@ import threading
 CLUSTER = "/sys/kernel/config/cluster/c"
 IS_VM = "--vm" in sys.argv
 # The seconds without an answer after which a call counts as waiting, by the expected answer.
-PATIENCE = {"waits": 6 if IS_VM else 0.3, "?": 20 if IS_VM else 2}
+TIMEOUTS = {"waits": 6 if IS_VM else 0.3, "?": 20 if IS_VM else 2}
 MOUNT = "modprobe -a ocfs2_dlmfs ocfs2_stack_o2cb && mkdir -p /dlm && mount -t ocfs2_dlmfs none /dlm"
 
 answers = collections.defaultdict(queue.Queue)
@@ -76,7 +76,7 @@ def start_lab(options):
                 shell(node, f"ln -s {CLUSTER}/node/* .")
 
 
-def play(step, expected):
+def run_step(step, expected):
     words = step.split()
     if words[:2] == ["lab", "up"]:
         start_lab(words[2:])
@@ -97,7 +97,7 @@ def play(step, expected):
             print(name, call, file=agent_on(nodes.setdefault(name, node)).stdin, flush=True)
         if call or last_answers[name] == "waits":
             try:
-                last_answers[name] = answers[name].get(timeout=PATIENCE.get(expected, 180 if IS_VM else 60))
+                last_answers[name] = answers[name].get(timeout=TIMEOUTS.get(expected, 180 if IS_VM else 60))
             except queue.Empty:
                 last_answers[name] = "waits"
         return last_answers[name]
@@ -109,7 +109,7 @@ try:
     for line in pathlib.Path(sys.argv[1]).read_text().splitlines():
         step, _, recorded = line.partition(" => ")
         expected = recorded.split(" | ")[0 if IS_VM else -1]
-        answer = play(step, expected) if step and not step.startswith("#") else None
+        answer = run_step(step, expected) if step and not step.startswith("#") else None
         print(step if answer is None else f"{step} => {answer}", flush=True)
         if answer not in (None, expected):
             print(f"# WRONG: expected {expected}", flush=True)
