@@ -51,6 +51,22 @@ fn a_progress_line_gives_the_deadline() {
 
 #[test]
 #[ignore = "host tier: needs python3"]
+fn all_faults_are_the_default() {
+    let labs = labs_with_example(User::Current, &[NO_FALSE_TIMEOUTS]);
+    let in_fallback = |option: &str| {
+        let mut check = labs.command(&format!("lab check {option} -- ./stack.py"));
+        expect_exit(check.env("UO2CB_FALLBACK", "force"), 3).1
+    };
+
+    let by_default = in_fallback("");
+
+    assert_contains_all(&by_default, &["--faults available"]);
+    assert_eq!(in_fallback("--faults all"), by_default);
+    assert_eq!(in_fallback("--faults kill,all"), by_default);
+}
+
+#[test]
+#[ignore = "host tier: needs python3"]
 fn the_last_line_names_the_unavailable_faults() {
     let labs = labs_with_example(User::Current, &[NO_FALSE_TIMEOUTS]);
     let mut check =
