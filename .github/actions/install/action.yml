@@ -32,7 +32,7 @@ runs:
       # An action from another repository has no .git, so hash the files. The wheel also depends on the runner's glibc.
       run: |
         cd "$GITHUB_ACTION_PATH/../../.."
-        sources=$(find Cargo.toml Cargo.lock LICENSE-* README.md blockio core docs fusefs tools -type f -not -name '*.pyc' -print0 |
+        sources=$(find Cargo.toml Cargo.lock LICENSE-* ./*.md blockio core docs fusefs tools -type f -not -name '*.pyc' -print0 |
           LC_ALL=C sort -z | xargs -0 sha256sum | sha256sum | cut -d ' ' -f 1)
         echo "key=uo2cb-$(uname -m)-$(getconf GNU_LIBC_VERSION | tr ' ' -)-$sources" >>"$GITHUB_OUTPUT"
 

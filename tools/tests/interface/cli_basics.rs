@@ -499,6 +499,13 @@ fn fish_completes_options_regions_and_mounts() {
 }
 
 #[test]
+fn the_changelog_is_a_page_of_the_help() {
+    let changelog = TestEnv::new().ok("help changelog");
+
+    assert_contains_all(&changelog, &["Action required", &format!("## {} - ", env!("CARGO_PKG_VERSION"))]);
+}
+
+#[test]
 fn help_pages_use_the_pager_on_a_terminal() {
     let env = TestEnv::new();
     for name in ["labs", "labs.md"] {

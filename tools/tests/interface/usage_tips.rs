@@ -30,6 +30,9 @@ fn usage_errors_name_the_working_form() {
         ("wait down n1 n2 n3", "n1,n2"),
         ("help quorum", "pages: network-and-quorum"),
         ("help Sandbox", "pages: sandbox"),
+        ("help sandbx", "pages: sandbox"),
+        ("help chnagelog", "pages: changelog"),
+        ("help hartbeat", "disk-heartbeat"),
         ("help watchdog", "fencing"),
         ("help xyzzy", "`uo2cb help` lists"),
     ] {
