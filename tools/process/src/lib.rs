@@ -11,6 +11,7 @@ pub mod json_server;
 pub mod log_file;
 mod output;
 pub mod parent_death;
+mod result_colors;
 pub mod sd_notify;
 pub mod signal_queue;
 pub mod signals;
@@ -19,6 +20,7 @@ mod threads;
 mod title;
 
 pub use output::{check_stdout, json_line, plural, print_text, record_write};
+pub use result_colors::{print_results, report_result};
 pub use terminal_progress::{Progress, set_progress_line};
 pub use threads::{exit_on_panic, spawn};
 pub use title::set_title;

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use serde::Serialize;
-use uo2cb_process::{check_stdout, json_line, plural, print_text, set_progress_line};
+use uo2cb_process::{check_stdout, json_line, plural, print_results, print_text, set_progress_line};
 use uo2cb_protocol::CheckResult;
 use uo2cb_protocol::verdict::{Evidence, Outcome, Verdict};
 use uo2cb_sys::atomic_file::{Destination, check_output, write_atomically};
@@ -143,7 +143,7 @@ impl Reporter {
     pub(crate) fn print(&self, text: &str) {
         if !self.json && !text.is_empty() {
             set_progress_line("");
-            print_text(text);
+            print_results(text);
         }
     }
 
