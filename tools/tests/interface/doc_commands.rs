@@ -137,8 +137,8 @@ fn corosync() {
 
 fn first_session(user: User) {
     let env = TestEnv::for_user(user);
-    let (_, first_node) = &sections(README)[0];
-    run_with_busy_port(&env, README, first_node, user.prefix());
+    let commands: String = sections(README).into_iter().map(|(_, commands)| commands).collect();
+    run_with_busy_port(&env, README, &commands, user.prefix());
 
     compare_node_page(user, README);
 }
