@@ -17,7 +17,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// Make calls on the tree fail, wait or hang
 ///
 /// Adds rules to a running node. Without a rule, lists the node's rules and how often each has matched.
-/// See `uo2cb help call-faults`.
+/// See `uo2cb help testing-a-tool`.
 #[derive(Args)]
 #[command(after_help = "\
 Examples:

@@ -17,7 +17,7 @@ use crate::cli::common_args::NodeSelector;
 /// never injected.
 ///
 /// A node is refused if it belongs to a lab, has a bridge, or was started with --kernel or a fence action. See
-/// `uo2cb help resetting-a-node`.
+/// `uo2cb help sandbox`.
 #[derive(Args)]
 #[command(after_help = "\
 Examples:

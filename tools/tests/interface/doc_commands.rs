@@ -65,7 +65,7 @@ pages! {
     #[needs(Fuse, Namespaces)]
     running_a_node "docs/node/running-a-node.md",
     #[needs(Fuse)]
-    call_faults "docs/reference/call-faults.md",
+    call_faults "docs/tools/testing-a-tool.md",
     #[needs(Fuse, Namespaces)]
     labs "docs/stacks/labs.md",
     #[ignore = "host tier: needs ocfs2-tools"]
