@@ -3,22 +3,23 @@
 uo2cb:
   image: rust:1-bookworm
   variables:
-    # Replace URL and COMMIT, which must be a full hash for pip to cache the build. Or give the URL of a wheel.
-    PACKAGE_URL: git+URL@COMMIT#subdirectory=tools
-    PIP_CACHE_DIR: $CI_PROJECT_DIR/.cache/pip
+    GIT_SUBMODULE_STRATEGY: normal
     # The container need not be privileged. Without /dev/fuse or namespaces, uo2cb then traces its commands.
     UO2CB_FALLBACK: allow
   cache:
     key: uo2cb
-    paths: [.cache/pip]
+    paths: [.cache/uo2cb]
     when: always
   before_script:
     - apt-get update
     - apt-get install --yes fuse3 python3-venv
     - python3 -m venv /opt/venv
     - . /opt/venv/bin/activate
-    # This also installs pytest. Without the package's name, pip would not look in its cache.
-    - pip install "uo2cb @ $PACKAGE_URL"
+    # .uo2cb is a copy of uo2cb's sources. Its wheel is built only when that copy has changed.
+    - wheels=.cache/uo2cb/$(git rev-parse HEAD:.uo2cb)
+    - ls "$wheels"/*.whl || pip wheel --no-deps --wheel-dir "$wheels" .uo2cb/tools
+    # This also installs pytest.
+    - pip install "$wheels"/*.whl
   script:
     - pytest --junitxml=pytest.xml
     - uo2cb fail-each --junit fail-each.xml -- ./my-tool create-cluster

@@ -8,10 +8,12 @@ jobs:
     runs-on: ubuntu-latest
     steps:
       - uses: actions/checkout@v6
+        with:
+          submodules: true
       - name: Install uo2cb and pytest
         id: install
-        # Replace OWNER and TAG. Only the first run compiles uo2cb. Later runs take its wheel from the cache.
-        uses: OWNER/uo2cb/.github/actions/install@TAG
+        # .uo2cb is a copy of uo2cb's sources. Only the first run compiles it. Later runs take the wheel from the cache.
+        uses: ./.uo2cb/.github/actions/install
       - name: Run your tests
         run: pytest --junitxml=pytest.xml
       - name: Test your tool's error paths

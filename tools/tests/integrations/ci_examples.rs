@@ -345,8 +345,8 @@ fn the_ci_jobs_and_their_page_have_the_same_commands() {
 
 #[test]
 fn the_action_that_the_workflow_names_exists() {
-    let (_, rest) = GITHUB_JOB.split_once("uses: OWNER/uo2cb/").unwrap();
-    let (action, _tag) = rest.split_once('@').unwrap();
+    let (_, rest) = GITHUB_JOB.split_once("uses: ./.uo2cb/").unwrap();
+    let action = rest.lines().next().unwrap();
 
     assert!(Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(action).join("action.yml").exists());
 }
