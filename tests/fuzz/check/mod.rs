@@ -11,10 +11,10 @@ mod slots;
 // These modules are shared with the simulator. They are included by path because the fuzzer is built without
 // the test crate.
 #[allow(dead_code)]
-#[path = "../../sim/src/slot_model.rs"]
+#[path = "../../simulator/src/slot_model.rs"]
 mod slot_model;
 #[allow(dead_code)]
-#[path = "../../sim/src/tree_setup.rs"]
+#[path = "../../simulator/src/tree_setup.rs"]
 mod tree_setup;
 
 /// Runs one input, and panics if an invariant is violated.

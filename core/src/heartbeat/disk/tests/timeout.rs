@@ -2,7 +2,7 @@
 //! heartbeat.
 //!
 //! The simulator also checks the timeout and its negotiation against a separate specification, at arbitrary
-//! disk speeds. See `tests/sim/src/negotiation_model.rs` and `fencing_invariants.rs`.
+//! disk speeds. See `tests/simulator/src/negotiation_model.rs` and `fencing_invariants.rs`.
 
 use super::*;
 
