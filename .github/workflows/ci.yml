@@ -45,7 +45,7 @@ jobs:
       - uses: Swatinem/rust-cache@v2
       - run: cargo fetch --locked
       # Only root can run the restricted passes.
-      - run: sudo env PATH="$PATH" HOME="$HOME" tests/as-user
+      - run: sudo env PATH="$PATH" HOME="$HOME" tests/scripts/as-user
 
   # These tiers need root on Debian 12. tests/run installs their packages.
   root-tiers:

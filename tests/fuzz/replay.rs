@@ -1,5 +1,5 @@
 //! Replays the inputs in `fuzz/corpus` without the fuzzer. The corpus holds inputs that add coverage and
-//! inputs that once failed. `tests/fuzz/run` runs the fuzzer itself.
+//! inputs that once failed. `tests/scripts/fuzz` runs the fuzzer itself.
 #![allow(clippy::unwrap_used, missing_docs, unreachable_pub)]
 
 mod check;

@@ -1,4 +1,4 @@
-//! Tests where `volumes/run.sh` takes its other files from. `tests/whole-chain/run` runs the whole example.
+//! Tests where `volumes/run.sh` takes its other files from. `tests/scripts/whole-chain/run` runs the whole example.
 
 use crate::common::{TestEnv, expect_exit};
 

@@ -2,7 +2,7 @@
 
 use crate::common::{TestEnv, kernel, ok, require_file};
 
-const SCRIPT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/whole-chain/run");
+const SCRIPT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/scripts/whole-chain/run");
 
 #[test]
 #[ignore = "vm tier: needs QEMU and Corosync"]
