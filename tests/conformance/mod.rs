@@ -1,4 +1,4 @@
-//! Checks the recordings in `tests/ops/recorded` against real kernels, and renews them.
+//! Checks the recordings in `tests/data/conformance/recorded` against real kernels, and renews them.
 //!
 //! The comparison of uo2cb mounts with the recordings is in `daemon_comparison.rs`. That file belongs to the
 //! test executable `system`.
@@ -26,13 +26,13 @@ fn the_newest_kernel_matches_its_recording() {
 }
 
 #[test]
-#[ignore = "manual: renews tests/ops/recorded/6.1.txt"]
+#[ignore = "manual: renews tests/data/conformance/recorded/6.1.txt"]
 fn record_kernel_6_1() {
     with_kernel(DEFAULT_SERIES, || record(DEFAULT_SERIES));
 }
 
 #[test]
-#[ignore = "manual: renews tests/ops/recorded/newest.txt"]
+#[ignore = "manual: renews tests/data/conformance/recorded/newest.txt"]
 fn record_the_newest_kernel() {
     with_kernel(NEWEST, || record(NEWEST));
 }

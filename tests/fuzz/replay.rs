@@ -1,4 +1,4 @@
-//! Replays the inputs in `fuzz/corpus` without the fuzzer. The corpus holds inputs that add coverage and
+//! Replays the inputs in `tests/data/fuzz-corpus` without the fuzzer. The corpus holds inputs that add coverage and
 //! inputs that once failed. `tests/scripts/fuzz` runs the fuzzer itself.
 #![allow(clippy::unwrap_used, missing_docs, unreachable_pub)]
 
@@ -8,7 +8,7 @@ use std::fs;
 use std::path::Path;
 
 fn replay(name: &str, check: check::Check) {
-    let corpus = Path::new(env!("CARGO_MANIFEST_DIR")).join("fuzz/corpus").join(name);
+    let corpus = Path::new(env!("CARGO_MANIFEST_DIR")).join("data/fuzz-corpus").join(name);
     let mut count = 0;
     for entry in fs::read_dir(&corpus).unwrap() {
         let path = entry.unwrap().path();

@@ -47,7 +47,7 @@ impl Session {
 }
 
 fn ops_directory() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("ops")
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("data/conformance")
 }
 
 /// Loads the table of known differences between uo2cb and this kernel release.

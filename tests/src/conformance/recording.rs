@@ -1,4 +1,4 @@
-//! A kernel's results for the operation lists, as stored in `tests/ops/recorded/SERIES.txt`.
+//! A kernel's results for the operation lists, as stored in `tests/data/conformance/recorded/SERIES.txt`.
 //!
 //! The file has a line `release VERSION` and a section for each list. A section begins with `[NAME HASH]` and
 //! has one result per line. The hash covers the list's expanded operations, so comments can change without a

@@ -1,4 +1,4 @@
-//! Compares the user heartbeat with a recording of SUSE's kernel code, in `tests/ops/suse`.
+//! Compares the user heartbeat with a recording of SUSE's kernel code, in `tests/data/conformance/suse`.
 //!
 //! `NAME.ops` has operations of the [probe](crate::probe), in which `!` is the root of sysfs. It also has these:
 //!

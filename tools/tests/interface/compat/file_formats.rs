@@ -12,17 +12,32 @@ use crate::common::labs::Labs;
 use crate::common::{TestEnv, User, expect_error, expect_exit, kill_and_wait, require_fuse};
 use crate::interface::compat::{recorded, start_region};
 
-/// The commits of the releases, oldest first.
+/// The recorded releases, oldest first.
 const RELEASES: [&str; 17] = [
-    "541cf0a", "5d85687", "6a0bab8", "9f5bc3a", "40476f5", "b2185e8", "6bc3b2f", "71314a9", "7afdd6c",
-    "74e7f2b", "e9ecbf8", "24b0fdf", "e245bd5", "2ced9f1", "b023d58", "962766b", "66264ea",
+    "0.1.0+541cf0a",
+    "0.1.0+5d85687",
+    "0.2.0", // 6a0bab8
+    "0.3.0", // 9f5bc3a
+    "0.4.0", // 40476f5
+    "0.5.0", // b2185e8
+    "0.6.0", // 6bc3b2f
+    "0.7.0", // 71314a9
+    "0.8.0", // 7afdd6c
+    "0.9.0", // 74e7f2b
+    "0.9.1", // e9ecbf8
+    "0.9.2", // 24b0fdf
+    "0.9.3", // e245bd5
+    "0.9.4", // 2ced9f1
+    "1.0.0", // b023d58
+    "2.0.0", // 962766b
+    "2.1.0", // 66264ea
 ];
 const SECTOR: usize = 512;
 /// Since this release, newlines pad a fence record to `RECORD_BYTES`. The recordings omit them.
-const FIRST_WITH_PADDING: &str = "b2185e8";
+const FIRST_WITH_PADDING: &str = "0.5.0";
 const RECORD_BYTES: usize = 4096;
 /// Since this release, every node has a record, and the stack check saves its reproducers.
-const FIRST_WITH_NODE_RECORDS: &str = "962766b";
+const FIRST_WITH_NODE_RECORDS: &str = "2.0.0";
 
 fn releases_since(first: &str) -> impl Iterator<Item = &'static str> {
     RELEASES.into_iter().skip_while(move |release| *release != first)
@@ -155,7 +170,7 @@ fn disks_are_read_and_used() {
 #[test]
 fn a_recorded_slot_size_is_read() {
     let env = TestEnv::new();
-    restore_disk(&env.path("shared"), &fs::read_to_string(recorded("e9ecbf8", "disk-4096.txt")).unwrap());
+    restore_disk(&env.path("shared"), &fs::read_to_string(recorded("0.9.1", "disk-4096.txt")).unwrap());
     fs::File::options().write(true).open(env.path("shared")).unwrap().set_len(256 * 4096).unwrap();
 
     let dump: Value = env.json("dump shared --once --json");

@@ -4,18 +4,18 @@
 #[allow(dead_code, unnameable_test_items, unreachable_pub)]
 #[rustfmt::skip]
 fn examples() {
-    #[path = "../../../../tests/compat/last-release/examples/fencing.rs"]
+    #[path = "../../../../tests/data/releases/last-release/examples/fencing.rs"]
     mod fencing;
-    #[path = "../../../../tests/compat/last-release/examples/in_process.rs"]
+    #[path = "../../../../tests/data/releases/last-release/examples/in_process.rs"]
     mod in_process;
-    #[path = "../../../../tests/compat/last-release/examples/lab.rs"]
+    #[path = "../../../../tests/data/releases/last-release/examples/lab.rs"]
     mod lab;
-    #[path = "../../../../tests/compat/last-release/examples/lease.rs"]
+    #[path = "../../../../tests/data/releases/last-release/examples/lease.rs"]
     mod lease;
-    #[path = "../../../../tests/compat/last-release/examples/logger.rs"]
+    #[path = "../../../../tests/data/releases/last-release/examples/logger.rs"]
     mod logger;
-    #[path = "../../../../tests/compat/last-release/examples/snippets.rs"]
+    #[path = "../../../../tests/data/releases/last-release/examples/snippets.rs"]
     mod snippets;
-    #[path = "../../../../tests/compat/last-release/examples/stack.rs"]
+    #[path = "../../../../tests/data/releases/last-release/examples/stack.rs"]
     mod stack;
 }

@@ -11,8 +11,8 @@ use uo2cb_core::{NodeNum, NodeSet};
 use crate::state::{HeartbeatMode, KernelView, Marker, MarkerRead, MirrorState, NodeEvent, Obstacle};
 
 const RECORDINGS: [&str; 2] = [
-    include_str!("../../../../../tests/compat/e9ecbf8/mirror.txt"),
-    include_str!("../../../../../tests/compat/24b0fdf/mirror.txt"),
+    include_str!("../../../../../tests/data/releases/0.9.1/mirror.txt"),
+    include_str!("../../../../../tests/data/releases/0.9.2/mirror.txt"),
 ];
 const NOW: Duration = Duration::from_secs(1300);
 const IGNORED_FIELD: std::ops::Range<usize> = 48..56;
