@@ -3,9 +3,6 @@
 //! The cost of an operation must not grow with the number of entries, except for readdir, which grows
 //! linearly. As in the `requests` benchmark, the daemon is a package's build with logging enabled.
 
-#[path = "support/listing.rs"]
-mod listing;
-
 use std::os::unix::fs::symlink;
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -13,6 +10,7 @@ use std::{fs, io};
 
 use uo2cb_tests::fuse_server::Mount;
 use uo2cb_tests::guest::Error;
+use uo2cb_tests::listing;
 
 const SIBLINGS: [usize; 3] = [1_000, 10_000, 100_000];
 const SAMPLES: usize = 200;

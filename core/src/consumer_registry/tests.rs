@@ -1,4 +1,4 @@
-//! Tests of per-region event delivery and of consumer log records. `tests/model` checks which consumers
+//! Tests of per-region event delivery and of consumer log records. `tests/system/model` checks which consumers
 //! receive an event, in which order, and which calls wait for the delivery.
 
 use alloc::vec::Vec;

@@ -1,5 +1,5 @@
 //! Tests of the node manager's log records and status. The results of file operations are tested in
-//! `tests/model` and `tests/conformance`.
+//! `tests/system/model` and `tests/data/conformance`.
 
 use alloc::string::ToString;
 use alloc::vec::Vec;

@@ -1,5 +1,5 @@
 //! Tests of the quorum rule and of holds. The decisions of real kernels are in
-//! `tests/simulation/scenarios.rs`.
+//! `tests/system/simulation/scenarios.rs`.
 
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;

@@ -14,6 +14,7 @@ mod convergence_checks;
 mod disk;
 pub mod event_loop;
 mod fencing_invariants;
+pub mod fuzz;
 mod generator;
 mod invariants;
 mod negotiation_model;

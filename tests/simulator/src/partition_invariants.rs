@@ -20,7 +20,7 @@
 //! A node must self-fence if it is connected to fewer than half of all nodes, counting itself. With exactly
 //! half, it must self-fence unless that half includes the lowest node. At most one group survives a complete
 //! partition. A partition can also be partial, such as one broken network link. The same nodes then survive
-//! as with kernels (scenario 2a in `tests/src/partition/scenarios`).
+//! as with kernels (scenario 2a in `tests/kernels/harness/partition/scenarios`).
 //!
 //! The check is weaker if fencing only terminates the process, because the fenced node's host then resets its
 //! connections. A minority node that loses such a connection sets a quorum hold. Its decision waits until the

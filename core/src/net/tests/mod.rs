@@ -1,6 +1,6 @@
 //! The fixture for the o2net tests. Each test drives a single node.
 //!
-//! The expected times and log messages were observed on real kernels (`tests/src/partition/scenarios`). The
+//! The expected times and log messages were observed on real kernels (`tests/kernels/harness/partition/scenarios`). The
 //! times leave out the slack of the kernel's timers.
 
 mod connecting;

@@ -140,7 +140,7 @@ fn an_earlier_global_mode_does_not_apply_to_the_user_method() {
     assert!(!harness.engine.has_global_heartbeat());
 }
 
-/// The reference model in `tests/model` starts no region, so it never has a quorum region.
+/// The reference model in `tests/system/model` starts no region, so it never has a quorum region.
 #[test]
 fn random_changes_never_leave_a_consumer_without_regions() {
     for seed in 0..60 {
