@@ -1,4 +1,4 @@
-//! The cases with mounts are in tools/tests/interface/user_files.
+//! The cases with mounts are in tests/cli/interface/user_files.
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::{PermissionsExt, symlink};

@@ -125,7 +125,7 @@ fn patched_superblock(changes: &[(u64, &[u8])]) -> Result<Superblock, AreaError<
 }
 
 /// The expected values match the output of mkfs.ocfs2, but this test does not run that program. The tests in
-/// tools/tests/lab/user_disks.rs do.
+/// tests/cli/lab/user_disks.rs do.
 #[test]
 fn superblock_reports_cluster_information() {
     let plain = patched_superblock(&[]).unwrap();

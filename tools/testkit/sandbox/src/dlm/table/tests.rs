@@ -1,4 +1,4 @@
-//! The histories that the scenarios in `tools/tests/lab/locks` cannot order, or cannot run on a kernel.
+//! The histories that the scenarios in `tests/cli/lab/locks` cannot order, or cannot run on a kernel.
 
 use uo2cb_sys::random::Random;
 
