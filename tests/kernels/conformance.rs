@@ -1,7 +1,6 @@
 //! Checks the recordings in `tests/data/conformance/recorded` against real kernels, and renews them.
 //!
-//! The comparison of uo2cb mounts with the recordings is in `daemon_comparison.rs`. That file belongs to the
-//! test executable `system`.
+//! The comparison of uo2cb mounts with the recordings is in `tests/system/conformance.rs`.
 //!
 //! `UO2CB_SCENARIOS` selects the operation lists to run: `o2cb`, `nvmet`, `sysfs`, `regions` or
 //! `regions/NAME`.

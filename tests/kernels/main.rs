@@ -13,8 +13,8 @@
 //! | `kernel_mirror::random_steps` | Two volumes under random crashes and joins | `seed=2 steps=8 guests=3` |
 //! | `vm_failover` | Node failures under load (in no tier) | `rounds=20 cut=60` |
 //!
-//! The scenarios are in `tests/kernels/harness/partition/scenarios` and in `*.scenario` files. `tests/kernels/harness/scenario/mod.rs` defines
-//! those files' syntax.
+//! The scenarios are in `tests/kernels/harness/partition/scenarios` and in `*.scenario` files.
+//! `tests/kernels/harness/scenario/mod.rs` defines those files' syntax.
 
 mod conformance;
 mod fencing;

@@ -1,4 +1,5 @@
-//! Compares uo2cb mounts with the recordings of real kernels in `tests/data/conformance/recorded` and `tests/data/conformance/suse`.
+//! Compares uo2cb mounts with the recordings of real kernels in `tests/data/conformance/recorded` and
+//! `tests/data/conformance/suse`.
 //!
 //! `UO2CB_SCENARIOS` selects the operation lists to run: `o2cb`, `nvmet`, `sysfs`, `regions` or
 //! `regions/NAME`.

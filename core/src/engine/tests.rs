@@ -94,8 +94,8 @@ fn harness_for_release(release: &str) -> Harness {
     Harness::with(&Config { kernel_version: release.parse().unwrap(), ..Config::default() })
 }
 
-/// The expected results were observed on Debian's kernels. The operation lists in tests/data/conformance cover more cases
-/// for the newest kernel.
+/// The expected results were observed on Debian's kernels. The operation lists in tests/data/conformance cover more
+/// cases for the newest kernel.
 #[test]
 fn number_parsing_depends_on_kernel_version() {
     let releases = ["6.1", "6.13", "6.14", "7.1", "7.2"];

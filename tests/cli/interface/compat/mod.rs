@@ -1,8 +1,8 @@
 //! The compatibility tests guard two things: the stored data of every release, and the documented interface of the
 //! last release.
 //!
-//! `tests/scripts/record-release COMMIT` records a release. Its stored data goes into a directory that is named after the
-//! version, and its interface replaces the contents of `last-release`.
+//! `tests/scripts/record-release COMMIT` records a release. Its stored data goes into a directory that is named after
+//! the version, and its interface replaces the contents of `last-release`.
 //!
 //! | Stored data | Recording | Checked by |
 //! |---|---|---|

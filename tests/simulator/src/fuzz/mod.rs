@@ -1,4 +1,5 @@
-//! The fuzz targets. `tests/simulator/fuzzer` runs them under libFuzzer, and `tests/system/fuzz.rs` replays their corpus.
+//! The fuzz targets. `tests/simulator/fuzzer` runs them under libFuzzer, and `tests/system/fuzz.rs` replays their
+//! corpus.
 
 mod disk_heartbeat;
 mod fixture;

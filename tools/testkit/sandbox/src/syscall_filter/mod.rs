@@ -1,10 +1,11 @@
-//! The command's seccomp filter. It emulates [`statfs`], setgroups(2) and the ioctls of disks, and checks the calls that
-//! could change the host despite the sandbox's namespaces, mounts and reduced capabilities. A process can have only one
-//! filter with a listener, so these jobs share it.
+//! The command's seccomp filter. It emulates [`statfs`], setgroups(2) and the ioctls of disks, and checks the calls
+//! that could change the host despite the sandbox's namespaces, mounts and reduced capabilities. A process can have
+//! only one filter with a listener, so these jobs share it.
 //!
 //! Some calls are always refused. If the decision depends on a path or a descriptor, the filter passes the call to a
-//! supervisor, which is the sandbox's init process. [`seccomp::on_spawn`] makes the child install the filter just before
-//! exec, and [`handler_pool::serve`] answers the calls. Neither the supervisor nor the daemon may run under the filter.
+//! supervisor, which is the sandbox's init process. [`seccomp::on_spawn`] makes the child install the filter just
+//! before exec, and [`handler_pool::serve`] answers the calls. Neither the supervisor nor the daemon may run under the
+//! filter.
 //!
 //! Limits:
 //! - The child must not outlive the supervisor. Without a supervisor, intercepted calls fail with ENOSYS.
@@ -12,7 +13,8 @@
 //!   EBUSY.
 //! - A signal in the first microseconds of an intercepted call makes it fail with EINTR, unless the handler has
 //!   `SA_RESTART`. So never intercept a call that ordinary programs make on their own files, such as write(2).
-//! - Without user namespaces, or in a chroot, proc and sysfs mounts can be remounted writable. In a chroot whose root is
+//! - Without user namespaces, or in a chroot, proc and sysfs mounts can be remounted writable. In a chroot whose root
+//! is
 //!   not a mount point, no file system can be remounted or frozen.
 
 mod calling_thread;
