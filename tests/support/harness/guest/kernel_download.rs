@@ -2,14 +2,14 @@
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
-use std::process::Command;
 
 use rustix::fs::{FlockOperation, flock};
 use uo2cb_core::Release;
-use uo2cb_vm::Kernel;
+use uo2cb_sys::error::CommandError;
+use uo2cb_vm::{Apt, Kernel};
 
 use super::Error;
-use crate::host_programs::{output, target_dir};
+use crate::host_programs::target_dir;
 
 /// The series that guests boot by default.
 pub const DEFAULT_SERIES: &str = "6.1";
@@ -61,84 +61,54 @@ pub(super) fn directory(series: &str) -> Result<PathBuf, Error> {
 fn fetch(cache: &Path, series: &str) -> Result<(), Error> {
     let parent = cache.parent().unwrap_or(Path::new("."));
     let work = tempfile::tempdir_in(parent)?;
-    let host = Apt(Vec::new());
-    let found = if series == NEWEST { None } else { host.newest(series)? };
-    let (apt, packages) = match found {
-        Some(packages) => (host, packages),
-        None => {
-            let apt = Apt::backports(&host, work.path())?;
-            let newest = apt.newest(series)?;
-            (apt, newest.ok_or_else(|| format!("apt knows no kernel {series}; run apt-get update"))?)
-        }
-    };
-    let downloaded = work.path().join("loaded");
-    let extracted = work.path().join("unpacked");
-    fs::create_dir(&downloaded)?;
-    output(apt.command("apt-get").arg("download").args(&packages).current_dir(&downloaded))?;
-    for file in fs::read_dir(&downloaded)? {
-        output(Command::new("dpkg").arg("-x").arg(file?.path()).arg(&extracted))?;
+    let mut apt = Apt::with_host_lists(work.path().join("host")).map_err(message)?;
+    if series == NEWEST || newest_packages(&apt, series)?.is_empty() {
+        apt = backports(&apt, work.path())?;
     }
+
+    let packages = newest_packages(&apt, series)?;
+    if packages.is_empty() {
+        return Err(format!("apt knows no kernel {series}; run apt-get update").into());
+    }
+    let extracted = work.path().join("extracted");
+    apt.extract(&packages, &extracted).map_err(message)?;
     Ok(fs::rename(&extracted, cache)?)
 }
 
-/// Runs apt commands. The field holds options that select the package lists. Without options, apt uses the
-/// host's lists.
-struct Apt(Vec<String>);
+/// Downloads the package lists of stable-backports into `dir`, from the same mirror that the host uses.
+fn backports(host: &Apt, dir: &Path) -> Result<Apt, Error> {
+    let format =
+        ["indextargets", "--format", "$(RELEASE) $(REPO_URI)", "Created-By: Packages", "Origin: Debian"];
+    let archives = host.run("apt-get", &format).map_err(message)?;
+    // Use the mirror of the main suite. Other suites, such as the security updates, may be on different mirrors.
+    let main =
+        archives.lines().filter_map(|line| line.split_once(' ')).find(|(release, _)| !release.contains('-'));
+    let (_, archive) = main.ok_or("apt has no archive of Debian")?;
 
-impl Apt {
-    /// Sets up private package lists in `dir` for stable-backports, from the same mirror that the host uses.
-    fn backports(host: &Self, dir: &Path) -> Result<Self, Error> {
-        let format =
-            ["indextargets", "--format", "$(RELEASE) $(REPO_URI)", "Created-By: Packages", "Origin: Debian"];
-        let archives = output(host.command("apt-get").args(format))?;
-        // Use the mirror of the main suite. Other suites, such as the security updates, may be on different
-        // mirrors.
-        let main = archives
-            .lines()
-            .filter_map(|line| line.split_once(' '))
-            .find(|(release, _)| !release.contains('-'));
-        let (_, archive) = main.ok_or("apt has no archive of Debian")?;
+    let keys = "/usr/share/keyrings/debian-archive-keyring.gpg";
+    let sources = dir.join("sources.list");
+    fs::write(&sources, format!("deb [signed-by={keys}] {archive} stable-backports main\n"))?;
+    Apt::with_new_lists(dir.join("backports"), Some(&sources)).map_err(message)
+}
 
-        let keys = "/usr/share/keyrings/debian-archive-keyring.gpg";
-        let sources = dir.join("sources.list");
-        fs::write(&sources, format!("deb [signed-by={keys}] {archive} stable-backports main\n"))?;
-        for option in ["lists/partial", "cache/archives/partial"] {
-            fs::create_dir_all(dir.join(option))?;
-        }
+/// Returns the packages of the newest kernel of a series. Recent kernels are split into several packages.
+fn newest_packages(apt: &Apt, series: &str) -> Result<Vec<String>, Error> {
+    // Matches names such as linux-image-6.1.0-47-amd64 and linux-image-6.12.121+deb12-amd64.
+    let series = if series == NEWEST { r"[0-9]+\.[0-9]+".into() } else { series.replace('.', r"\.") };
+    let images = search(apt, &format!(r"^linux-image-{series}\.[0-9]+(-|\+deb)[0-9]+-amd64$"))?;
+    let numbers = |name: &String| -> Vec<u32> {
+        name.split(|char: char| !char.is_ascii_digit()).filter_map(|number| number.parse().ok()).collect()
+    };
+    let Some(newest) = images.into_iter().max_by_key(numbers) else { return Ok(Vec::new()) };
+    let version = newest.trim_start_matches("linux-image-").replace('.', r"\.").replace('+', r"\+");
+    search(apt, &format!("^linux-(image|binary|modules|base)-{version}$"))
+}
 
-        let option = |name: &str, path: &Path| format!("-o{name}={}", path.display());
-        let apt = Self(vec![
-            option("Dir::Etc::sourcelist", &sources),
-            "-oDir::Etc::sourceparts=-".into(),
-            option("Dir::State::lists", &dir.join("lists")),
-            option("Dir::Cache", &dir.join("cache")),
-            "-oAcquire::Languages=none".into(),
-        ]);
-        output(apt.command("apt-get").args(["-qq", "--error-on=any", "update"]))?;
-        Ok(apt)
-    }
+fn search(apt: &Apt, pattern: &str) -> Result<Vec<String>, Error> {
+    let found = apt.run("apt-cache", &["search", "--names-only", pattern]).map_err(message)?;
+    Ok(found.lines().filter_map(|line| line.split(' ').next()).map(str::to_owned).collect())
+}
 
-    fn command(&self, name: &str) -> Command {
-        let mut apt = Command::new(name);
-        apt.args(&self.0).args(["-o", "Acquire::Retries=3"]);
-        apt
-    }
-
-    /// Returns the packages of the newest kernel of a series. Recent kernels are split into several packages.
-    fn newest(&self, series: &str) -> Result<Option<Vec<String>>, Error> {
-        // Matches names such as linux-image-6.1.0-47-amd64 and linux-image-6.12.121+deb12-amd64.
-        let series = if series == NEWEST { r"[0-9]+\.[0-9]+".into() } else { series.replace('.', r"\.") };
-        let images = self.search(&format!(r"^linux-image-{series}\.[0-9]+(-|\+deb)[0-9]+-amd64$"))?;
-        let numbers = |name: &String| -> Vec<u32> {
-            name.split(|char: char| !char.is_ascii_digit()).filter_map(|number| number.parse().ok()).collect()
-        };
-        let Some(newest) = images.into_iter().max_by_key(numbers) else { return Ok(None) };
-        let version = newest.trim_start_matches("linux-image-").replace('.', r"\.").replace('+', r"\+");
-        self.search(&format!("^linux-(image|binary|modules|base)-{version}$")).map(Some)
-    }
-
-    fn search(&self, pattern: &str) -> Result<Vec<String>, Error> {
-        let found = output(self.command("apt-cache").args(["search", "--names-only", pattern]))?;
-        Ok(found.lines().filter_map(|line| line.split(' ').next()).map(str::to_owned).collect())
-    }
+fn message(error: CommandError) -> Error {
+    error.message.into()
 }

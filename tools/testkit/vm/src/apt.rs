@@ -20,28 +20,32 @@ pub(crate) struct Package {
 }
 
 /// Runs apt-get with one set of package lists.
-pub(crate) struct Apt {
+pub struct Apt {
     options: Vec<String>,
     download_dir: PathBuf,
 }
 
 impl Apt {
     /// Uses the host's package lists. Creates `download_dir`, which must not exist.
-    pub(crate) fn with_host_lists(download_dir: PathBuf) -> Result<Self, CommandError> {
+    pub fn with_host_lists(download_dir: PathBuf) -> Result<Self, CommandError> {
         fs::create_dir(&download_dir).map_err(|error| CommandError::at(&download_dir, error))?;
         Ok(Self { options: Vec::new(), download_dir })
     }
 
-    /// Downloads fresh package lists from the host's sources.
-    pub(crate) fn with_new_lists(download_dir: PathBuf) -> Result<Self, CommandError> {
+    /// Downloads fresh package lists from the host's sources, or from those in the file `sources`.
+    pub fn with_new_lists(download_dir: PathBuf, sources: Option<&Path>) -> Result<Self, CommandError> {
         let subdir = |name: &str, path: &str| format!("-o{name}={}", download_dir.join(path).display());
-        let options = vec![subdir("Dir::State::lists", "lists"), subdir("Dir::Cache", "cache")];
+        let mut options = vec![subdir("Dir::State::lists", "lists"), subdir("Dir::Cache", "cache")];
+        if let Some(sources) = sources {
+            options.push(format!("-oDir::Etc::sourcelist={}", sources.display()));
+            options.push("-oDir::Etc::sourceparts=-".into());
+        }
         for subdir in ["lists/partial", "cache/archives/partial"] {
             fs::create_dir_all(download_dir.join(subdir))
                 .map_err(|error| CommandError::at(&download_dir, error))?;
         }
         let apt = Self { options, download_dir };
-        apt.run(&["update"])?;
+        apt.run(APT, &["update"])?;
         Ok(apt)
     }
 
@@ -49,16 +53,17 @@ impl Apt {
     pub(crate) fn resolve_with_dependencies(&self, name: &str) -> Result<Vec<Package>, CommandError> {
         // Use an empty dpkg status file. Otherwise apt-get would omit the packages that are already
         // installed.
-        let stdout =
-            self.run(&["-s", "-oDir::State::status=/dev/null", "--no-install-recommends", "install", name])?;
+        let stdout = self.run(
+            APT,
+            &["-s", "-oDir::State::status=/dev/null", "--no-install-recommends", "install", name],
+        )?;
         Ok(stdout.lines().filter_map(Package::parse_inst_line).collect())
     }
 
-    /// Downloads packages and extracts them into a new directory.
-    pub(crate) fn extract(&self, packages: &[&Package], into: &Path) -> Result<(), CommandError> {
-        let names: Vec<_> = packages.iter().map(|one| format!("{}={}", one.name, one.version)).collect();
-        let names = names.iter().map(String::as_str);
-        self.run(&std::iter::once("download").chain(names).collect::<Vec<_>>())?;
+    /// Downloads packages, each given as `NAME` or `NAME=VERSION`, and extracts them into a new directory.
+    pub fn extract(&self, packages: &[String], into: &Path) -> Result<(), CommandError> {
+        let names = packages.iter().map(String::as_str);
+        self.run(APT, &std::iter::once("download").chain(names).collect::<Vec<_>>())?;
 
         let files =
             fs::read_dir(&self.download_dir).map_err(|error| CommandError::at(&self.download_dir, error))?;
@@ -69,8 +74,9 @@ impl Apt {
         Ok(())
     }
 
-    fn run(&self, args: &[&str]) -> Result<String, CommandError> {
-        let mut apt = Command::new(APT);
+    /// Runs one of apt's programs on these package lists, and returns its output.
+    pub fn run(&self, program: &str, args: &[&str]) -> Result<String, CommandError> {
+        let mut apt = Command::new(program);
         // The output is parsed, so it must not be translated.
         apt.args(&self.options).args(args).current_dir(&self.download_dir).env("LC_ALL", "C");
         output(&mut apt)

@@ -94,7 +94,7 @@ fn fetch(kernels_dir: &Path, staging: &Path) -> Result<PathBuf, CommandError> {
     }
 
     let progress = Progress::show("downloading package lists");
-    let apt = Apt::with_new_lists(staging.join("updated"))?;
+    let apt = Apt::with_new_lists(staging.join("updated"), None)?;
     drop(progress);
     fetch_with(&apt, kernels_dir, staging)
 }
@@ -118,6 +118,7 @@ fn fetch_with(apt: &Apt, kernels_dir: &Path, staging: &Path) -> Result<PathBuf, 
 
     let _progress = Progress::show(format!("downloading {name}"));
     let root = staging.join("root");
+    let parts: Vec<_> = parts.iter().map(|part| format!("{}={}", part.name, part.version)).collect();
     apt.extract(&parts, &root)?;
     // If the package has no usable kernel, `update` reports the error later.
     if let Ok(kernel) = Kernel::below(&root) {
