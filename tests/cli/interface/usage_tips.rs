@@ -33,6 +33,7 @@ fn usage_errors_name_the_working_form() {
         ("help sandbx", "pages: sandbox"),
         ("help chnagelog", "pages: changelog"),
         ("help hartbeat", "disk-heartbeat"),
+        ("help resetting-a-node", "pages: sandbox"),
         ("help watchdog", "fencing"),
         ("help xyzzy", "`uo2cb help` lists"),
     ] {
