@@ -11,6 +11,7 @@ fn usage_errors_name_the_working_form() {
         ("metrics o2cb", "--mount DIR"),
         ("umount --mount o2cb", "uo2cb umount DIR"),
         ("lab status other", "--dir DIR"),
+        ("lab logs service", "one host with grep"),
         ("lab up --regions 2", "--disks K"),
         ("lab up --nodes n1,n2", "--nodes 2"),
         ("lab --dir other loss 2 20%", "uo2cb lab loss 20% 2"),

@@ -110,7 +110,10 @@ fn for_argument(command: &Command, path: &[&str], argument: &str) -> Option<&'st
             ["wait", "up" | "down" | "connected"] | ["lab", "wait", "up" | "down" | "connected" | "fenced"],
             _,
         ) if is_positional => "separate several nodes with commas, as in n1,n2",
-        (["lab", "status" | "top" | "logs" | "down"], _) if is_positional => "select a lab with --dir DIR",
+        (["lab", "logs"], _) if is_positional => {
+            "select a lab with --dir DIR, and the lines of one host with grep"
+        }
+        (["lab", "status" | "top" | "down"], _) if is_positional => "select a lab with --dir DIR",
         _ if is_positional && takes_only_options && has_mount => "select a node with --mount DIR",
         _ => return None,
     })
