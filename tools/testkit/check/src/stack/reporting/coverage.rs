@@ -416,6 +416,7 @@ mod tests {
             "Never wait for the volume between a fence and the unlink",
             "Keep sending heartbeats while a call blocks",
             "Give a rebooted node the time to join",
+            "Resolve a lasting partition between members",
             "Monitor your own agent",
             "Fence the node if its tree disappears",
             "Use absolute symlink targets",
