@@ -2,7 +2,7 @@
 
 use std::collections::{HashMap, HashSet};
 use std::time::{Duration, Instant};
-use std::{fs, io, thread};
+use std::{fs, io, iter, thread};
 
 use rustix::io::Errno;
 use rustix::ioctl::{Opcode, Updater, ioctl, opcode};
@@ -132,11 +132,24 @@ fn stop_all_threads(process: &ProcessHandle) {
     }
 }
 
-/// Sends a signal to each process, ignoring those that have already exited.
+/// Sends a signal to each process, ignoring those that have already exited. Parents get it before their children. A
+/// script could otherwise see its child exit, and continue as if it had no signal.
 pub fn signal(processes: HashSet<Pid>, signal: Signal) {
-    for pid in processes {
+    for pid in parents_first(&processes) {
         let _ = kill_process(pid, signal);
     }
+}
+
+fn parents_first(processes: &HashSet<Pid>) -> Vec<Pid> {
+    let parent = |pid: &Pid| Some((*pid, Pid::from_raw(state_and_parent(format!("/proc/{pid}"))?.1)?));
+    let parents: HashMap<_, _> = processes.iter().filter_map(parent).collect();
+    // A reused PID could close a cycle.
+    let depth =
+        |pid: &Pid| iter::successors(Some(pid), |pid| parents.get(pid)).take(processes.len() + 1).count();
+
+    let mut ordered = Vec::from_iter(processes.iter().copied());
+    ordered.sort_by_cached_key(depth);
+    ordered
 }
 
 /// Forks, and returns the child's PID in the parent and `None` in the child. Fails if this process has another
@@ -191,6 +204,22 @@ mod tests {
     fn a_process_with_several_threads_does_not_fork() {
         let result = thread::spawn(fork).join().unwrap();
         assert!(result.unwrap_err().to_string().contains("several threads"));
+    }
+
+    #[test]
+    fn a_parent_gets_a_signal_before_its_child() {
+        let script = r#"[ "$1" = 0 ] && exec sleep 100; sh -c "$0" "$0" $(($1 - 1)); true"#;
+        let mut child = Command::new("sh").args(["-c", script, script, "8"]).spawn().unwrap();
+        let chain = || descendants(vec![Pid::from_child(&child)]);
+        until("all shells have started", || chain().len() == 8);
+
+        let ordered = parents_first(&chain());
+
+        let parent = |pid: &Pid| Pid::from_raw(state_and_parent(format!("/proc/{pid}")).unwrap().1).unwrap();
+        let parents: Vec<_> = ordered[1..].iter().map(parent).collect();
+        signal(chain(), Signal::KILL);
+        child.wait().unwrap();
+        assert_eq!(parents, ordered[..7]);
     }
 
     #[test]
