@@ -264,7 +264,7 @@ impl Run {
         }
 
         for (index, device) in self.device.iter_mut().enumerate() {
-            device.path = dir.disk(index);
+            device.use_copy(dir.disk(index));
         }
 
         let mut loop_devices = Vec::new();

@@ -8,7 +8,7 @@ mod runtimes;
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
-use std::os::unix::fs::{MetadataExt, symlink};
+use std::os::unix::fs::{MetadataExt, PermissionsExt, symlink};
 use std::process::Command;
 use std::time::SystemTime;
 
@@ -17,7 +17,7 @@ use uo2cb_test_support::create_executable;
 
 use crate::common::json_keys::{Keys, collect_keys, documented_keys};
 use crate::common::labs::Labs;
-use crate::common::{TestEnv, User, assert_contains_all, expect_exit};
+use crate::common::{TestEnv, User, assert_contains_all, expect_exit, for_each_user};
 
 /// Creates a cluster with one node, and removes it again after an error.
 const TOOL: &str = r#"#!/bin/sh
@@ -450,6 +450,18 @@ fn each_run_has_its_own_copy_of_a_sparse_disk() {
     assert_findings(&fail_each.run(&correct), &[]);
     assert_eq!(image.metadata().unwrap().blocks(), 0);
 }
+
+fn the_copy_of_a_read_only_image_is_writable(user: User) {
+    let labs = Labs::with_namespaces(user);
+    labs.write("disk", [0; 4096]);
+    fs::set_permissions(labs.path("disk"), fs::Permissions::from_mode(0o444)).unwrap();
+
+    let result = FailEach::new(&labs).options("--device disk=sdx").run("mkdir c && echo label >/dev/sdx");
+
+    assert_findings(&result, &[]);
+    assert_eq!(fs::read(labs.path("disk")).unwrap(), [0; 4096]);
+}
+for_each_user!(the_copy_of_a_read_only_image_is_writable, needs(Fuse, Namespaces));
 
 #[needs(Fuse, Namespaces)]
 #[test]

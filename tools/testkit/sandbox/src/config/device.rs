@@ -32,6 +32,12 @@ impl Device {
         text
     }
 
+    /// Replaces the file with a private copy, which is writable even if the file is not.
+    pub fn use_copy(&mut self, copy: PathBuf) {
+        self.path = copy;
+        self.is_read_only = false;
+    }
+
     /// The disk's paths in the sandbox.
     pub fn visible_paths(&self) -> impl Iterator<Item = PathBuf> {
         [Path::new("/dev").join(&self.name)].into_iter().chain(self.link.clone())
