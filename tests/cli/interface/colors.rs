@@ -1,7 +1,7 @@
 //! The colors of PASS, FAIL and INCONCLUSIVE.
 
 use crate::common::terminal::Terminal;
-use crate::common::{TestEnv, assert_contains_all};
+use crate::common::{TestEnv, assert_contains_all, ok};
 
 const MKDIR: &str = "mkdir /sys/kernel/config/cluster/c";
 
@@ -31,4 +31,14 @@ fn no_color_disables_the_colors() {
     let failed = fail_each_on_terminal("NO_COLOR=1", &format!("{MKDIR}; true"));
 
     assert_contains_all(&failed, &["FAIL  call 1", "uo2cb: FAIL: violations"]);
+}
+
+#[needs(Fuse, Namespaces)]
+#[test]
+fn a_pipe_gets_no_colors() {
+    let env = TestEnv::mountable();
+
+    let output = ok(env.command(&format!("fail-each -- {MKDIR}")).env("CLICOLOR_FORCE", "1"));
+
+    assert!(output.lines().any(|line| line.starts_with("PASS  ")), "{output:?}");
 }

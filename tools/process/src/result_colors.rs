@@ -1,4 +1,4 @@
-//! Colors PASS, FAIL and INCONCLUSIVE where the stream shows colors.
+//! Colors PASS, FAIL and INCONCLUSIVE on a terminal.
 
 use std::io::{self, Write};
 use std::process::ExitCode;
@@ -35,7 +35,8 @@ pub fn report_result(error: &CommandError) -> ExitCode {
 }
 
 fn colored_for(stream: &impl RawStream, text: &str) -> String {
-    if AutoStream::choice(stream) == ColorChoice::Never {
+    // Scripts read a pipe, even if the environment forces colors.
+    if !stream.is_terminal() || AutoStream::choice(stream) == ColorChoice::Never {
         return text.to_owned();
     }
     text.split_inclusive('\n').map(|line| colored_line(line).unwrap_or_else(|| line.to_owned())).collect()
