@@ -14,8 +14,7 @@
 //! - A signal in the first microseconds of an intercepted call makes it fail with EINTR, unless the handler has
 //!   `SA_RESTART`. So never intercept a call that ordinary programs make on their own files, such as write(2).
 //! - Without user namespaces, or in a chroot, proc and sysfs mounts can be remounted writable. In a chroot whose root
-//! is
-//!   not a mount point, no file system can be remounted or frozen.
+//!   is not a mount point, no file system can be remounted or frozen.
 
 mod calling_thread;
 mod groups;
