@@ -22,6 +22,8 @@ struct Claim {
     mode: Option<Mode>,
     /// The number of open files in each [`Mode`].
     files: [u64; 2],
+    /// Once this is set, the kernel converts the existing lock instead of requesting a new one.
+    was_granted: bool,
 }
 
 impl Claim {
@@ -36,6 +38,7 @@ struct Waiter {
     number: u64,
     mode: Mode,
     is_try: bool,
+    has_waited: bool,
 }
 
 impl Waiter {
@@ -69,6 +72,7 @@ impl Lock {
                     number,
                     mode,
                     is_try: matches!(call, Call::Try(_)),
+                    has_waited: false,
                 });
             }
             Call::Cancel(open) => {
@@ -134,11 +138,14 @@ impl Lock {
         // The highest mode for which each node still waits.
         let mut earlier = BTreeMap::<u8, (Client, Mode)>::new();
         for waiter in std::mem::take(&mut self.waiters) {
-            let Waiter { client, number, mode, is_try } = waiter;
+            let Waiter { client, number, mode, is_try, has_waited } = waiter;
             let own = self.claims.iter().filter(|(holder, _)| holder.node == client.node);
             let held = own.filter_map(|(_, claim)| claim.mode).max();
-            let is_overtaking =
-                earlier.values().any(|(other, mode)| waiter.conflicts_with(*other, Some(*mode)));
+            // As in the kernel, an arriving request of a node without a mode yields only to conversions.
+            let is_ahead = |other: &Client| has_waited || held.is_some() || self.is_converting(other.node);
+            let is_overtaking = earlier
+                .values()
+                .any(|(other, mode)| is_ahead(other) && waiter.conflicts_with(*other, Some(*mode)));
 
             let is_granted = if held >= Some(mode) {
                 (!is_overtaking).then_some(true)
@@ -158,11 +165,12 @@ impl Lock {
                     let claim = self.claims.entry(client).or_default();
                     claim.mode = claim.mode.max(Some(mode));
                     claim.files[mode as usize] += 1;
+                    claim.was_granted = true;
                     answers.push((client, number, DONE));
                 }
                 Some(false) => answers.push((client, number, Err(libc::ETXTBSY))),
                 None => {
-                    self.waiters.push(waiter);
+                    self.waiters.push(Waiter { has_waited: true, ..waiter });
                     if !is_try {
                         let (_, wanted) = earlier.entry(client.node).or_insert((client, mode));
                         *wanted = mode.max(*wanted);
@@ -170,6 +178,10 @@ impl Lock {
                 }
             }
         }
+    }
+
+    fn is_converting(&self, node: u8) -> bool {
+        self.claims.iter().any(|(holder, claim)| holder.node == node && claim.was_granted)
     }
 
     fn conflicts_with(&self, waiter: Waiter) -> bool {
