@@ -141,8 +141,9 @@ impl Lock {
             let Waiter { client, number, mode, is_try, has_waited } = waiter;
             let own = self.claims.iter().filter(|(holder, _)| holder.node == client.node);
             let held = own.filter_map(|(_, claim)| claim.mode).max();
-            // As in the kernel, an arriving request of a node without a mode yields only to conversions.
-            let is_ahead = |other: &Client| has_waited || held.is_some() || self.is_converting(other.node);
+            // As in the kernel, a node without a mode yields only to conversions, unless its first request is queued.
+            let yields_to_all = held.is_some() || has_waited && !self.is_converting(client.node);
+            let is_ahead = |other: &Client| yields_to_all || self.is_converting(other.node);
             let is_overtaking = earlier
                 .values()
                 .any(|(other, mode)| is_ahead(other) && waiter.conflicts_with(*other, Some(*mode)));
