@@ -13,8 +13,12 @@ static STDOUT_ERROR: OnceLock<String> = OnceLock::new();
 /// Prints `text` with control characters escaped, and returns whether the write succeeded. Any error other
 /// than a closed pipe also makes the command fail when it finishes.
 pub fn print_text(text: &str) -> bool {
+    print_unescaped(&escape_control_chars(text))
+}
+
+pub(crate) fn print_unescaped(text: &str) -> bool {
     let mut out = io::stdout().lock();
-    record_write(out.write_all(escape_control_chars(text).as_bytes()).and_then(|()| out.flush()))
+    record_write(out.write_all(text.as_bytes()).and_then(|()| out.flush()))
 }
 
 /// Records the result of a write to standard output for [`check_stdout`]. Returns whether the write

@@ -10,7 +10,7 @@ use uo2cb_core::escape_control_chars;
 use uo2cb_protocol::verdict::Outcome;
 use uo2cb_sys::error::CommandError;
 
-use crate::record_write;
+use crate::output::print_unescaped;
 
 const COLORS: [(Outcome, AnsiColor); 3] = [
     (Outcome::Pass, AnsiColor::Green),
@@ -20,9 +20,7 @@ const COLORS: [(Outcome, AnsiColor); 3] = [
 
 /// Like [`print_text`](crate::print_text), but colors the result with which a line begins.
 pub fn print_results(text: &str) {
-    let mut out = io::stdout().lock();
-    let text = colored_for(&out, &escape_control_chars(text));
-    record_write(out.write_all(text.as_bytes()).and_then(|()| out.flush()));
+    print_unescaped(&colored_for(&io::stdout(), &escape_control_chars(text)));
 }
 
 /// Like [`CommandError::report`], but colors the result with which the message begins.
