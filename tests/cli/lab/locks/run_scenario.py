@@ -1,6 +1,6 @@
 """Runs a scenario in a new lab, prints the answers, and fails if one is not the expected one.
 
-Usage: run_scenario.py SCENARIO [OPTION...]. The options are added to those of `lab up`, such as --vm.
+Usage: run_scenario.py SCENARIO [OPTION...]. Options such as --vm are passed to `lab up`.
 
 A line of a scenario is one of these steps:
 
