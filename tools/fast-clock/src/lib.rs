@@ -39,6 +39,9 @@ pub use self::truncation::detach_clock_at;
 pub use self::waiter::Waiter;
 use uo2cb_sys::escape::escape_path;
 
+/// The most time that is skipped for one blocked call. A call on a hung disk may block forever.
+pub const MAX_SKIP_PER_CALL: Duration = Duration::from_secs(600);
+
 /// A clock that skips idle time, so that a test does not have to wait for timeouts.
 ///
 /// The clock runs in real time, except during [`sleep`](Self::sleep), [`wait_until`](Self::wait_until) and

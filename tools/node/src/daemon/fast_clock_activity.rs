@@ -13,10 +13,7 @@ use std::time::{Duration, Instant};
 use parking_lot::{Condvar, Mutex};
 use uo2cb_blockio::{Blocked, FaultClock, Waker};
 use uo2cb_core::{Action, ConsumerId, ItemId, RequestId};
-use uo2cb_fast_clock::{FastClock, Flow, Participant, since_boot};
-
-/// The most time that is skipped for one blocked call. A call on a hung disk may block forever.
-pub(crate) const MAX_SKIP_PER_CALL: Duration = Duration::from_secs(600);
+use uo2cb_fast_clock::{FastClock, Flow, MAX_SKIP_PER_CALL, Participant, since_boot};
 
 /// Reports to the fast clock whether the node is busy. The lock on `state` may be taken while any other lock
 /// is held.

@@ -8,9 +8,8 @@ use crossbeam_channel::{Receiver, bounded};
 use rustix::process::{getegid, geteuid};
 use uo2cb_core::tree::{Answer, Attr, FileType, Items, Object, Op, TargetError};
 use uo2cb_core::{Caller, ItemId, Name, Refusal, View};
-use uo2cb_fast_clock::FastClock;
+use uo2cb_fast_clock::{FastClock, MAX_SKIP_PER_CALL};
 
-use super::fast_clock_activity::MAX_SKIP_PER_CALL;
 use super::monitor::Monitor;
 use super::threads::{self, ThreadKind};
 use crate::call_error::CallError;
