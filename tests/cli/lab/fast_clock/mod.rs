@@ -108,6 +108,35 @@ fn a_delayed_kill_skips_only_while_its_client_waits() {
 
 #[needs(Fuse, Namespaces)]
 #[test]
+fn a_wait_for_a_lock_skips_time_only_while_a_crashed_node_is_up() {
+    let labs = start_lab(User::Current);
+    let skipped_seconds = || labs.status("lab").clock.unwrap().skipped_ms / 1000;
+    let hold_lock = |node: u8| {
+        let script = format!("mkdir /dlm/R; touch asked{node}; exec 3<>/dlm/R/lock; touch held{node}; cat");
+        let mut command = labs.command(&format!("lab run {node} -- sh -ec"));
+        command.arg(script).stdin(Stdio::piped()).spawn().unwrap()
+    };
+    let wait_for = |file: &str| until(file, || labs.path(file).exists());
+
+    let mut first = hold_lock(3);
+    wait_for("held3");
+    let before = skipped_seconds();
+    let mut second = hold_lock(2);
+    wait_for("asked2");
+    labs.sh(1, "mkdir /dlm/R; : <>/dlm/R/other");
+    assert_eq!(skipped_seconds(), before, "the holder keeps real time");
+
+    labs.ok("lab kill 3");
+    wait_for("held2");
+    assert!((1..66).contains(&(skipped_seconds() - before)), "{before} s, then {} s", skipped_seconds());
+    assert_eq!(states(&labs), ["up", "up", "killed"]);
+
+    assert!(second.wait().unwrap().success());
+    first.wait().unwrap();
+}
+
+#[needs(Fuse, Namespaces)]
+#[test]
 fn watch_and_hold_end_on_the_lab_clock() {
     // With `--net namespaces`, an ordinary user could not reach the node from outside the lab.
     let labs = Labs::of(User::Current);

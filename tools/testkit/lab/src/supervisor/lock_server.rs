@@ -13,6 +13,7 @@ use std::time::Duration;
 use crossbeam_channel::{Sender, unbounded};
 use parking_lot::Mutex;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use uo2cb_fast_clock::{FastClock, MAX_SKIP_PER_CALL, Waiter};
 use uo2cb_process::{json_line, spawn};
 use uo2cb_protocol::LabNodeState;
 use uo2cb_sandbox::lock_table::{Call, Client, Outages, Request, Table};
@@ -27,7 +28,7 @@ const MAX_REQUEST_BYTES: u64 = 1 << 20;
 /// The maximum time between a node closing its connections and the exit of its process.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(5);
 
-#[derive(Clone, Default)]
+#[derive(Clone)]
 pub(super) struct LockServer(Arc<Mutex<State>>);
 
 #[derive(Default)]
@@ -37,6 +38,8 @@ struct State {
     last_id: u64,
     /// Whether the table gets the events of each node's current boot. The node's first sandbox sees to that.
     is_watched: HashMap<u8, Arc<Mutex<bool>>>,
+    clock: Option<FastClock>,
+    is_skipping: bool,
 }
 
 struct Connection {
@@ -46,6 +49,10 @@ struct Connection {
 }
 
 impl LockServer {
+    pub(super) fn new(clock: Option<&FastClock>) -> Self {
+        Self(Arc::new(Mutex::new(State { clock: clock.cloned(), ..State::default() })))
+    }
+
     fn update(&self, change: impl FnOnce(&mut State)) {
         let state = &mut *self.0.lock();
         change(state);
@@ -53,6 +60,21 @@ impl LockServer {
             if let Some(connection) = state.connections.get(&client) {
                 let _ = connection.answers.send(json_line(&(number, answer)));
             }
+        }
+        self.skip_to_down_event(state);
+    }
+
+    /// Lets a fast clock skip ahead while an open waits for a crashed node. Any other wait ends by the action of a
+    /// program, which keeps real time.
+    fn skip_to_down_event(&self, state: &mut State) {
+        let Some(clock) = &state.clock else { return };
+        let was_skipping = std::mem::replace(&mut state.is_skipping, state.table.awaits_down_event());
+        if state.is_skipping && !was_skipping {
+            let (server, mut waiter) = (self.clone(), Waiter::new(Some(clock)));
+            // Without the thread, the wait takes real time.
+            let _ = spawn("skip", move || {
+                waiter.wait_until(MAX_SKIP_PER_CALL, || !server.0.lock().is_skipping);
+            });
         }
     }
 

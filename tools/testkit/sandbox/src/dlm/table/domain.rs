@@ -53,6 +53,13 @@ impl Domain {
         self.members.is_empty() || self.is_split_off && self.in_state(&[State::Live]).is_empty()
     }
 
+    pub(super) fn awaits_down_event(&self, outages: &Outages) -> bool {
+        !self.is_split_off
+            && !self.in_state(&[State::Lost, State::Rebooted]).is_empty()
+            && !outages.paused.iter().any(|node| self.has_node(*node))
+            && self.locks.values().any(Lock::has_waiters)
+    }
+
     fn in_state(&self, states: &[State]) -> Vec<Client> {
         let members = self.members.iter().filter(|(_, member)| states.contains(&member.state));
         members.map(|(client, _)| *client).collect()

@@ -62,6 +62,10 @@ impl Lock {
         self.claims.is_empty()
     }
 
+    pub(super) fn has_waiters(&self) -> bool {
+        !self.waiters.is_empty()
+    }
+
     /// An open is only queued, and gets its answer from [`serve`](Self::serve).
     pub(super) fn call(&mut self, client: Client, number: u64, call: Call, answers: &mut Answers) {
         let answer = match call {

@@ -123,6 +123,11 @@ impl Table {
         }
     }
 
+    /// Whether an open waits until a crashed node is declared down, in a domain without a paused member.
+    pub fn awaits_down_event(&self) -> bool {
+        self.domains.values().flatten().any(|domain| domain.awaits_down_event(&self.outages))
+    }
+
     /// Returns the answers that have become due.
     pub fn take_answers(&mut self) -> Answers {
         std::mem::take(&mut self.answers)

@@ -98,6 +98,27 @@ fn a_node_that_joins_after_a_crash_waits_for_the_down_event() {
 }
 
 #[test]
+fn only_an_open_behind_a_crashed_node_awaits_a_down_event() {
+    let paused = |node| Outages { paused: [node].into(), ..Outages::default() };
+    let mut lab = Lab::with(&[N1, N2, N3]);
+    lab.open(N2);
+    let open = lab.open(N1);
+    assert!(!lab.table.awaits_down_event(), "the holder is running");
+    lab.table.end(N2, false);
+    assert!(lab.table.awaits_down_event());
+
+    lab.table.set_outages(paused(1));
+    assert!(!lab.table.awaits_down_event(), "the waiter is paused");
+    lab.table.set_outages(Outages::default());
+    lab.call(N1, Call::Cancel(open));
+    assert!(!lab.table.awaits_down_event(), "the waiter has died");
+
+    lab.open(N1);
+    lab.see(N3, &[3]);
+    assert!(!lab.table.awaits_down_event(), "the waiter has been evicted");
+}
+
+#[test]
 fn a_domain_without_survivors_ends_with_the_down_event_or_the_reboot() {
     for (has_rebooted, up) in [(false, &[1][..]), (true, &[1, 2])] {
         let mut lab = Lab::with(&[N2]);
