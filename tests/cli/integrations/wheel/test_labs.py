@@ -162,3 +162,20 @@ def test_a_timeout_names_the_crash_of_a_stack(tmp_path):
         assert str(timeout.value).count("the stack on n1") == 1
     finally:
         lab.close()
+
+
+def test_a_crash_before_the_join_is_a_warning(pytester):
+    pytester.makepyfile(
+        """
+        import pytest
+
+        STACK = "mkdir /run/tried && exit 3; cd /sys/kernel/config/cluster/c; ln -s $PWD/node/n1 heartbeat/R/; sleep 1h"
+
+        @pytest.mark.lab(["--nodes", "1", "--", "sh", "-c", STACK])
+        def test_join(lab):
+            lab.wait_up(1)
+        """
+    )
+    result = pytester.runpytest_subprocess()
+    result.assert_outcomes(passed=1)
+    result.stdout.fnmatch_lines(["*UserWarning: the stack on n1 exited with status 3 before it had joined*"])
