@@ -174,6 +174,28 @@ fn status_is_shown_whole() {
     compare_output(User::Current, PAGE, &title, &commands);
 }
 
+/// Each row of the table replaces two commands of the preceding example.
+#[needs(Fuse)]
+#[test]
+fn other_ways_to_go_down() {
+    const PAGE: &str = "docs/node/disk-heartbeat.md";
+    let (_, example) = sections(PAGE).into_iter().find(|(title, _)| title == "A node crashes").unwrap();
+    let page = fs::read_to_string(repository(PAGE)).unwrap();
+    let rows = Vec::from_iter(page.lines().filter(|line| line.starts_with("| `lab ")));
+    assert_eq!(rows.len(), 3);
+
+    for row in rows {
+        let cells = Vec::from_iter(row.split(" | "));
+        let commands = Vec::from_iter(cells[0].split('`').skip(1).step_by(2)).join("; uo2cb ");
+        let message = cells[1].split('`').nth(1).unwrap();
+        let script = example.replace("lab kill 2\nuo2cb lab wait down n2", &commands);
+
+        let env = TestEnv::mountable();
+        let output = run(&env, env.external("bash"), &script, row);
+        assert_contains_all(&output, &[&format!("o2hb: node n2 (2) {message}")]);
+    }
+}
+
 fn compare_page(page: &str) {
     const EXAMPLE_STACK: &str = "uo2cb examples stack.py";
     // With its own timeout of 1.5 s, the stack could fence a healthy node on a busy host.
