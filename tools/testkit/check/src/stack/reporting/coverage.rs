@@ -315,7 +315,7 @@ impl Exercised {
         }
 
         if !gaps.is_empty() {
-            let cause = if requested.has_few_runs { "for lack of --runs, " } else { "" };
+            let cause = if requested.has_few_runs { "with so few --runs, " } else { "" };
             evidence.not_tested(format!("{cause}{}", gaps.join("; ")));
         }
         for line in lines {
@@ -465,7 +465,7 @@ mod tests {
         let verdict = verdict(&exercised, &requested);
 
         let [shared, regions, renumber] = verdict.untested() else { panic!("{:?}", verdict.untested()) };
-        assert!(shared.starts_with("for lack of --runs, faults that were not injected"), "{shared}");
+        assert!(shared.starts_with("with so few --runs, faults that were not injected"), "{shared}");
         assert!(shared.contains("; 9 guidelines: \"Remove a node only"), "{shared}");
         assert!(regions.contains("needs --regions"), "{regions}");
         assert!(renumber.ends_with("(needs the fault renumber)"), "{renumber}");
