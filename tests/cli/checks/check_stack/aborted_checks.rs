@@ -36,6 +36,34 @@ fn a_crash_loop_is_reported_long_before_the_deadline() {
     assert!(labs.path("-out/1/timeline.html").exists());
 }
 
+const CRASH_ONCE: &str = "[ $UO2CB_NODE = n1 ] && mkdir crashed 2>/dev/null && echo no schema && exit 3";
+const CRASH_WARNING: &str = "the stack on n1 exited with status 3 before it had joined";
+
+#[needs(Fuse, Namespaces)]
+#[test]
+fn the_run_that_measures_the_detection_time_keeps_its_warnings() {
+    let labs = labs_with_shell_stack(&format!("{CRASH_ONCE}\n{STACK}"));
+
+    let output = labs.run("lab check --nodes 2 --runs 1 --faults kill --no-minimize -- ./stack.sh");
+
+    let output = String::from_utf8(output.stdout).unwrap();
+    assert_contains_all(&output, &[&format!("warning: the run before the seeds: {CRASH_WARNING}")]);
+}
+
+#[needs(Fuse, Namespaces)]
+#[test]
+fn an_interrupted_run_keeps_its_warning() {
+    let labs = labs_with_shell_stack(&format!("{CRASH_ONCE}\necho hung; exec sleep 1000"));
+    let mut check = labs.command("lab check --nodes 2 --timeout 60m -- ./stack.sh");
+    let mut check = KillOnDrop(check.stderr(File::create(labs.path("errors")).unwrap()).spawn().unwrap());
+    until("the stack has restarted", || labs.read_or_empty("check/1/n1.out").contains("hung"));
+
+    kill_process(Pid::from_child(&check.0), Signal::TERM).unwrap();
+
+    assert_eq!(check.0.wait().unwrap().code(), Some(3));
+    assert_contains_all(&labs.read("errors"), &[&format!("check/1: {CRASH_WARNING}"), "no schema"]);
+}
+
 #[needs(Fuse, Namespaces)]
 #[test]
 fn a_running_check_shows_its_results_and_protects_its_directory() {

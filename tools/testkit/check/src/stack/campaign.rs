@@ -108,8 +108,8 @@ pub(crate) fn run(
     let mut campaign = Campaign { check, reporter, saved, unminimized_files: Arc::default() };
     let result = campaign.run_and_report(&mut report);
     *summary = report.summary();
-    let fence_loops = campaign.check.progress.describe_fence_loops();
-    result.map_err(|error| CommandError { message: error.message + &fence_loops, ..error })
+    let warnings = campaign.check.progress.describe_warnings();
+    result.map_err(|error| CommandError { message: error.message + &warnings, ..error })
 }
 
 #[derive(Clone)]
@@ -246,7 +246,12 @@ impl Campaign<'_> {
                 detection_time = outcome.detection_time;
                 service_restart_error.clone_from(&outcome.service_restart_error);
                 violated = !outcome.violations.is_empty();
-                if violated { self.record_outcome(&run, &outcome, report, failures) } else { Ok(()) }
+                if violated {
+                    return self.record_outcome(&run, &outcome, report, failures);
+                }
+                // The first seed reuses the directory.
+                report.add_warnings("the run before the seeds", run.seed, &outcome);
+                Ok(())
             },
         )?;
 

@@ -181,7 +181,17 @@ pub(super) struct RunOutcome {
 
 impl RunOutcome {
     pub(super) fn has_warning(&self) -> bool {
-        self.fence_loop.is_some() || !self.unprovoked_fences.is_empty() || !self.early_crashes.is_empty()
+        self.warnings().next().is_some()
+    }
+
+    /// Each warning has its time relative to the start of the run.
+    pub(super) fn warnings(&self) -> impl Iterator<Item = (Duration, String)> {
+        self.fence_loop.iter().chain(&self.early_crashes).cloned().chain(self.healthy_fence_warnings())
+    }
+
+    pub(super) fn healthy_fence_warnings(&self) -> impl Iterator<Item = (Duration, String)> {
+        let describe = |Fence { by, node, .. }: &Fence| format!("n{by} fenced healthy node n{node}");
+        self.unprovoked_fences.iter().map(move |(at, fence)| (*at, describe(fence)))
     }
 
     /// Records that `step` has taken effect at the Unix time `time`.

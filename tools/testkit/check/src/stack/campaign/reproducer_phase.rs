@@ -117,7 +117,7 @@ impl Campaign<'_> {
                 if outcome.violations.is_empty() || has_failed {
                     exercised.add(&outcome, schedule.nodes);
                     if outcome.violations.is_empty() && outcome.has_warning() {
-                        report.add_warnings(&run, &outcome);
+                        report.add_warnings(&escape_path(&run.dir), run.seed, &outcome);
                         owned_files::seal(&run.dir);
                         return Ok(());
                     }

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use uo2cb_lab::rpc::{Fence, ScheduledFault};
+use uo2cb_lab::rpc::ScheduledFault;
 use uo2cb_process::plural;
 use uo2cb_protocol::verdict::Evidence;
 use uo2cb_protocol::violation_names::STACK;
@@ -65,8 +65,8 @@ pub(crate) struct Report {
     hints: Vec<Hint>,
     /// The directory of the first run that has fenced a healthy node, the fence, and the number of such fences.
     healthy_fence: Option<(String, Hint, usize)>,
-    /// The lines that repeat the warnings about fence loops.
-    loop_warnings: String,
+    /// The lines of the warnings about fence loops and crashes.
+    warning_lines: String,
     /// The seeds of the runs with a [late fence](RunOutcome::has_late_fence).
     late_fences: BTreeSet<u64>,
     /// Whether the cluster formed in at least one run.
@@ -96,7 +96,7 @@ impl Report {
             violations: Vec::new(),
             hints: Vec::new(),
             healthy_fence: None,
-            loop_warnings: String::new(),
+            warning_lines: String::new(),
             late_fences: BTreeSet::new(),
             started: false,
             lacks_network_faults: false,
@@ -137,19 +137,19 @@ impl Report {
         };
         self.long_faults += outcome.real_faults().filter(is_longer).count();
         self.activity.add(outcome);
-        self.add_warnings(run, outcome);
+        self.add_warnings(&escape_path(&run.dir), run.seed, outcome);
     }
 
-    pub(crate) fn add_warnings(&mut self, run: &Run, outcome: &RunOutcome) {
-        let dir = escape_path(&run.dir);
-        let hint = |at: &Duration, text| make!(Hint { at_ms: at.as_millis() as u64, seed: run.seed, text });
-        for (at, Fence { by, node, .. }) in &outcome.unprovoked_fences {
-            let hint = hint(at, format!("n{by} fenced healthy node n{node}"));
-            self.healthy_fence.get_or_insert_with(|| (dir.clone(), hint.clone(), 0)).2 += 1;
+    /// `place` is the run's directory, or describes a run whose files are not kept.
+    pub(crate) fn add_warnings(&mut self, place: &str, seed: u64, outcome: &RunOutcome) {
+        let hint = |at: &Duration, text| make!(Hint { at_ms: at.as_millis() as u64, seed, text });
+        for (at, text) in outcome.healthy_fence_warnings() {
+            let hint = hint(&at, text);
+            self.healthy_fence.get_or_insert_with(|| (place.into(), hint.clone(), 0)).2 += 1;
             self.hints.push(hint);
         }
         for (at, text) in outcome.fence_loop.iter().chain(&outcome.early_crashes) {
-            self.loop_warnings += &format!("warning: {dir}: {text}\n");
+            self.warning_lines += &format!("warning: {place}: {text}\n");
             self.hints.push(hint(at, text.clone()));
         }
     }
@@ -283,7 +283,7 @@ impl Report {
 
     pub(crate) fn summary(&self) -> Summary {
         let mut notes =
-            self.loop_warnings.clone() + &self.warning().unwrap_or_default() + &self.region_summary();
+            self.warning_lines.clone() + &self.warning().unwrap_or_default() + &self.region_summary();
         let mut totals = self.totals();
         // A violation ends its run early, so the figures of a failed check say little about the stack.
         if self.violations.is_empty() {
@@ -344,7 +344,11 @@ fn violation_record(violation: &Violation, run: &Run, outcome: &RunOutcome) -> C
 
 pub(crate) fn pass_line(run: &Run, outcome: &RunOutcome) -> String {
     let faults = plural(outcome.real_faults().count(), "fault");
-    format!("PASS  seed {} ({faults}, {} s)\n", run.seed, outcome.duration.as_secs())
+    let warnings = match outcome.warnings().count() {
+        0 => String::new(),
+        count => format!("; {}", plural(count, "warning")),
+    };
+    format!("PASS  seed {} ({faults}, {} s){warnings}\n", run.seed, outcome.duration.as_secs())
 }
 
 #[cfg(test)]
@@ -488,6 +492,7 @@ mod tests {
         let expected = "warning: check/7: fence loop: n2\n\
                         warning: n1 fenced healthy node n2 (in check/7, at 2.0 s; 2 similar cases)\n";
         assert!(notes.starts_with(expected), "{notes}");
+        assert!(pass_line(&Run::default(), &outcome).ends_with(" s); 4 warnings\n"));
     }
 
     #[test]

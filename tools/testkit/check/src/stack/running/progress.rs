@@ -22,8 +22,8 @@ struct State {
     summary: String,
     /// The current phase of each run, by the run's directory.
     phases: BTreeMap<PathBuf, Phase>,
-    /// The fence loop of each run that is in progress or was interrupted.
-    fence_loops: BTreeMap<PathBuf, String>,
+    /// The fence loop of each run that is in progress, and the first warning of each that was interrupted.
+    warnings: BTreeMap<PathBuf, String>,
     /// The number of runs that `--jobs` would allow to start, but that wait for spare CPU time.
     delayed_runs: usize,
     last_line: Instant,
@@ -76,7 +76,7 @@ impl Progress {
         Self(Mutex::new(State {
             summary: String::new(),
             phases: BTreeMap::new(),
-            fence_loops: BTreeMap::new(),
+            warnings: BTreeMap::new(),
             delayed_runs: 0,
             last_line: Instant::now(),
             notes: BTreeSet::new(),
@@ -114,17 +114,19 @@ impl Progress {
     pub(crate) fn warn_of_fence_loop(&self, run: &Path, fence_loop: &str) {
         set_progress_line("");
         warn(&format!("{}: {fence_loop}", escape_path(run)));
-        self.0.lock().fence_loops.insert(run.into(), fence_loop.into());
+        self.0.lock().warnings.insert(run.into(), fence_loop.into());
     }
 
-    pub(crate) fn forget_fence_loop(&self, run: &Path) {
-        self.0.lock().fence_loops.remove(run);
+    pub(crate) fn set_warning(&self, run: &Path, warning: Option<String>) {
+        let warnings = &mut self.0.lock().warnings;
+        warnings.remove(run);
+        warnings.extend(warning.map(|warning| (run.into(), warning)));
     }
 
     /// A suffix for the error that stops the check.
-    pub(crate) fn describe_fence_loops(&self) -> String {
-        let loops = &self.0.lock().fence_loops;
-        loops.iter().map(|(run, fence_loop)| format!("; {}: {fence_loop}", escape_path(run))).collect()
+    pub(crate) fn describe_warnings(&self) -> String {
+        let warnings = &self.0.lock().warnings;
+        warnings.iter().map(|(run, warning)| format!("; {}: {warning}", escape_path(run))).collect()
     }
 
     pub(crate) fn set_delayed_runs(&self, count: usize) {
@@ -160,7 +162,7 @@ impl State {
         let long_waits =
             self.phases.iter().filter(|(_, phase)| now - phase.started >= phase.planned + LONG_WAIT);
         if let Some((run, phase)) = long_waits.min_by_key(|(_, phase)| phase.started) {
-            let fence_loop = self.fence_loops.get(run);
+            let fence_loop = self.warnings.get(run);
             let run = escape_path(run);
             let name = &phase.name;
             let seconds = (now - phase.started).as_secs();
@@ -225,7 +227,7 @@ mod tests {
             "0 of 20 runs done; check/1 has waited 22 s for the faults to end (limit 94 s)"
         );
 
-        progress.0.lock().fence_loops.insert("check/1".into(), "fence loop: n3 was fenced, at 1 s".into());
+        progress.0.lock().warnings.insert("check/1".into(), "fence loop: n3 was fenced, at 1 s".into());
         assert!(line(22_000).ends_with("for the faults to end (fence loop: n3 was fenced)"));
 
         progress.set_delayed_runs(18);

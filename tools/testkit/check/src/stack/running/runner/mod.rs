@@ -156,9 +156,9 @@ pub(crate) fn execute_run(
             Err(error) => outcome.error = Some(error),
         }
     }
-    if outcome.error.is_none() || !check.cancel.is_cancelled() {
-        check.progress.forget_fence_loop(dir);
-    }
+    let is_interrupted = run.keep && outcome.error.is_some() && check.cancel.is_cancelled();
+    let warning = outcome.warnings().next().filter(|_| is_interrupted);
+    check.progress.set_warning(dir, warning.map(|(_, text)| text));
     let cleaned = clean_up(check, run, &mut outcome, clients);
     match outcome.error.take().or(cleaned.err()) {
         Some(error) if outcome.violations.is_empty() => Err(error),
