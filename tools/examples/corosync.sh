@@ -135,4 +135,6 @@ status=0
 wait "$bridge" || status=$?
 kill -INT "$corosync" || true
 reset_if_mounted
+# A restart of this script would fail while the old Corosync still runs.
+wait "$corosync" || true
 exit "$status"

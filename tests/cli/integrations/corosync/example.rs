@@ -56,6 +56,7 @@ fn only_a_crashed_member_is_fenced_and_only_once() {
     // n3 leaves cleanly, and is absent while n2 joins again.
     labs.write("stop-n3", "");
     assert!(stacks[2].0.wait().unwrap().success());
+    assert!(labs.read("n3.out").contains("Engine exiting normally"), "the script must outlive Corosync");
     wait_for_status(&labs, &[2], "R: up; links: n1, n2\n");
     labs.ok("lab run 2 -- real/uo2cb bridge leave R");
     wait_for_status(&labs, &[2], "R: up; links: n1, n2\n");
