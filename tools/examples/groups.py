@@ -65,7 +65,11 @@ class Stack:
         self.had_quorum = False
 
     def wait_for_input(self) -> None:
+        start = time.monotonic()
         select.select([self.heartbeats.socket, *self.requests.sockets()], [], [], self.heartbeats.interval)
+        # This process was suspended. If its peers were too, some of them may resume a moment later.
+        if time.monotonic() - start > self.timeout / 2:
+            self.last_without_quorum = time.monotonic()
 
     def reconcile(self) -> None:
         """Guideline: "Make operations idempotent, and reconcile periodically"."""

@@ -36,6 +36,22 @@ fn the_current_group_example_stack_passes() {
 
 #[test]
 #[ignore = "host tier: needs python3"]
+fn no_example_fences_the_last_node_to_resume_after_a_freeze() {
+    let steps = "1s hang-stack n3 for 8.5s\n1.5s hang-stack n1 for 7s\n1.5s hang-stack n2 for 7.5s";
+    for (name, regions) in [("stack.py", ""), ("groups.py", "regions 1")] {
+        let labs = labs_with_example(User::Current, &[]);
+        let example = labs.ok(&format!("examples {name}")).replace("TIMEOUT = 1.5", "TIMEOUT = 5");
+        create_executable::script(&labs.path("new"), &example.replace("default=1.5", "default=5"));
+        labs.write("schedule", format!("uo2cb-schedule 1\n{regions}\ndetection-time 6s\n{steps}"));
+
+        let report = labs.ok("lab check --replay schedule --timeout 120s -- ./new");
+
+        assert_contains_all(&report, &[" 0 nodes fenced"]);
+    }
+}
+
+#[test]
+#[ignore = "host tier: needs python3"]
 fn each_example_fences_its_node_if_the_tree_disappears() {
     for name in ["stack.py", "groups.py"] {
         let labs = labs_with_example(User::Current, &[]);
