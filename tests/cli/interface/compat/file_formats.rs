@@ -13,7 +13,7 @@ use crate::common::{TestEnv, User, expect_error, expect_exit, kill_and_wait, req
 use crate::interface::compat::{recorded, start_region};
 
 /// The recorded releases, oldest first.
-const RELEASES: [&str; 17] = [
+const RELEASES: [&str; 18] = [
     "0.1.0+541cf0a",
     "0.1.0+5d85687",
     "0.2.0", // 6a0bab8
@@ -31,6 +31,7 @@ const RELEASES: [&str; 17] = [
     "1.0.0", // b023d58
     "2.0.0", // 962766b
     "2.1.0", // 66264ea
+    "2.2.0", // 5b56c01
 ];
 const SECTOR: usize = 512;
 /// Since this release, newlines pad a fence record to `RECORD_BYTES`. The recordings omit them.

@@ -89,10 +89,7 @@ fn test_fencing() -> Result<(), Box<dyn std::error::Error>> {
 
 #[expect(dead_code, reason = "examples/ci/lab.rs is the complete test")]
 fn test_a_stack() -> Result<(), Box<dyn std::error::Error>> {
-    let lab = uo2cb::lab::Lab::builder().up("--nodes 3 --mode user --net namespaces")?;
-    for node in 1..=3 {
-        lab.command(node, "./my-stack").spawn()?;
-    }
+    let lab = uo2cb::lab::Lab::builder().up("--nodes 3 --net namespaces -- ./my-stack")?;
     lab.wait_agreed("R")?;
     lab.partition(3)?;
     lab.wait_down(3)?;

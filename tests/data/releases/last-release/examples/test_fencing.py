@@ -9,7 +9,7 @@ if TYPE_CHECKING:
     from uo2cb import Lab
 
 
-@pytest.mark.lab("--fast-clock --set dead_threshold=31,idle_timeout_ms=30000,keepalive_delay_ms=2000")
+@pytest.mark.lab("--mode disk --fast-clock --set dead_threshold=31,idle_timeout_ms=30000,keepalive_delay_ms=2000")
 def test_a_node_with_a_hung_disk_is_fenced_and_declared_dead(lab: "Lab") -> None:
     lab.set_disk_faults(3, "hang")
     lab.wait_fenced(3)
