@@ -65,11 +65,7 @@ class Stack:
         self.had_quorum = False
 
     def wait_for_input(self) -> None:
-        start = time.monotonic()
         select.select([self.heartbeats.socket, *self.requests.sockets()], [], [], self.heartbeats.interval)
-        # This process was suspended. If its peers were too, some of them may resume a moment later.
-        if time.monotonic() - start > self.timeout / 2:
-            self.last_without_quorum = time.monotonic()
 
     def reconcile(self) -> None:
         """Guideline: "Make operations idempotent, and reconcile periodically"."""
@@ -113,6 +109,10 @@ class Stack:
 
         # A fence takes time, and no heartbeat is read meanwhile. So choose the peers before the first fence.
         silent = [name for name in self.peer_names if self.heartbeats.silence(name) > self.timeout]
+        # After a freeze of all nodes, some peers resume a moment later than this node.
+        if self.heartbeats.time_awake() <= self.timeout:
+            return
+
         for name in silent:
             peer = self.state.peers.get(name, Peer())
             if peer.dead:
@@ -294,6 +294,7 @@ class Heartbeats:
         self.interval = interval
         self.last_heard = {name: time.monotonic() for name in peer_names}
         self.announcement: dict[str, object] | None = None  # None until the symlinks have been updated once
+        self.awake_since = self.last_sent = time.monotonic()
         self.has_changed = threading.Event()
 
         self.socket = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
@@ -311,11 +312,20 @@ class Heartbeats:
             self.announcement = announcement
             self.has_changed.set()
 
+    def time_awake(self) -> float:
+        """Return the time since this process was last suspended, which shows as a gap between its heartbeats."""
+        now = time.monotonic()
+        return 0 if now - self.last_sent > self.interval * HEARTBEATS_PER_TIMEOUT / 2 else now - self.awake_since
+
     def send_forever(self) -> None:
         """Guideline: "Keep sending heartbeats while a call blocks". This runs in its own thread."""
         while True:
             self.has_changed.wait(self.interval)
             self.has_changed.clear()
+            now = time.monotonic()
+            if self.time_awake() == 0:
+                self.awake_since = now
+            self.last_sent = now
 
             message = json.dumps([self.name, self.state.boot, time.monotonic_ns(), self.announcement]).encode()
             for name in self.peer_names:
