@@ -293,7 +293,8 @@ fn check_timing(
         Some((at, None)) => (format!("at {at:.2}, no block before"), false),
         Some((at, Some(from))) => {
             let time = at - from;
-            let counted = if times == (1, 1) { String::new() } else { format!(", {} times", found.len()) };
+            let is_once = times == (1, 1) && found.len() == 1;
+            let counted = if is_once { String::new() } else { format!(", {} times", found.len()) };
             let late = LATE_TOLERANCE + history.disk_delay(from, at);
             let early = EARLY_TOLERANCE + history.read_delay(from);
             (format!("{time:.2}{counted}"), (window.0 - early..=window.1 + late).contains(&time))
