@@ -157,17 +157,23 @@ pub(crate) struct Fault {
 
 impl Fault {
     /// Formats the fault as a command-line argument for the daemon.
+    ///
+    /// The daemon writes at even seconds, and so at `begin`. That write still completes, like the first write to a
+    /// guest's throttled disk. The fault hits the next one, so that both kinds of node are without a heartbeat for
+    /// about the same time.
     pub(crate) fn spec(self) -> String {
-        let begin = (self.begin * 1000.0) as u64;
+        const PERIOD_MS: u64 = 2000;
+        let first_hit = (self.begin * 1000.0) as u64 + PERIOD_MS;
+        let (from, to) = (first_hit - PERIOD_MS / 2, first_hit + PERIOD_MS);
         if self.fails {
-            return format!("eio=write@{begin}ms..");
+            return format!("eio=write@{from}ms..");
         }
         match self.length {
-            None => format!("hang=write@{begin}ms.."),
-            // Simulate the hang by delaying one write for the whole duration of the fault. The daemon starts
-            // no other write until that write completes.
+            None => format!("hang=write@{from}ms.."),
+            // Simulate the hang by delaying one write until the end of the fault. The daemon starts no other write
+            // until that write completes.
             Some(length) => {
-                format!("delay=write:{}ms@{begin}ms..{}ms", (length * 1000.0) as u64, begin + 2500)
+                format!("delay=write:{}ms@{from}ms..{to}ms", (length * 1000.0) as u64 - PERIOD_MS)
             }
         }
     }
@@ -214,9 +220,9 @@ mod tests {
 
     #[test]
     fn a_fault_is_formatted_as_a_daemon_argument() {
-        assert_eq!(Fault { fails: false, begin: 40.0, length: None }.spec(), "hang=write@40000ms..");
-        assert_eq!(Fault { fails: true, begin: 40.0, length: None }.spec(), "eio=write@40000ms..");
+        assert_eq!(Fault { fails: false, begin: 40.0, length: None }.spec(), "hang=write@41000ms..");
+        assert_eq!(Fault { fails: true, begin: 40.0, length: None }.spec(), "eio=write@41000ms..");
         let temporary = Fault { fails: false, begin: 40.0, length: Some(17.0) };
-        assert_eq!(temporary.spec(), "delay=write:17000ms@40000ms..42500ms");
+        assert_eq!(temporary.spec(), "delay=write:15000ms@41000ms..44000ms");
     }
 }

@@ -121,7 +121,9 @@ pub(super) const SCENARIOS: &[Scenario] = &[
         .until(22.0)
         .steps(&[(0.0, Step::Hang(&[1, 2])), (3.0, Step::Filter(1, Filter::Reset)), (10.0, Step::Open(1))])
         .expect(&[
-            node(2).logs("No longer connected to @1").first_within(3.0..=4.5).once(),
+            // The nodes may reconnect before they fence. If node 1 is a daemon and fences first, its exit then closes
+            // the second connection.
+            node(2).logs("No longer connected to @1").first_within(3.0..=4.5).times(1..=2),
             node(2).logs("negotiate timeout with node 1.").first_within(4.0..=8.0).once(),
             // The send fails with ENOTCONN, and node 2 does not retry it after reconnecting.
             node(2).logs("send NEGO_TIMEOUT msg to node 1 fail -107").first_within(4.0..=8.0).once(),
