@@ -122,6 +122,17 @@ fn a_stop_lets_the_commands_exit_while_the_tree_works(user: User) {
     labs.ok("lab status --check");
 }
 
+for_each_user!(a_stop_succeeds_if_the_node_is_fenced_while_its_commands_exit, needs(Fuse, Namespaces));
+fn a_stop_succeeds_if_the_node_is_fenced_while_its_commands_exit(user: User) {
+    let labs = Labs::with_namespaces(user);
+    start_lab(&labs, "trap 'uo2cb lab kill n1' TERM; echo ready; while :; do sleep 0.1; done");
+    await_output(&labs, "ready", 1);
+
+    let (_, errors) = expect_exit(&mut labs.command("lab stop 1"), 0);
+
+    assert_contains_all(&errors, &["warning: n1 was killed before its commands had exited"]);
+}
+
 #[test]
 fn a_stack_is_refused_where_it_cannot_run() {
     let env = TestEnv::new();

@@ -92,8 +92,10 @@ enum Shutdown {
     NotRequested,
     /// The node's commands have got SIGTERM, and may take until this time.
     Commands(Instant),
-    /// The node itself has got a signal. A second SIGTERM would make it exit immediately and uncleanly.
-    Node,
+    /// The node itself has got SIGTERM. A second one would make it exit immediately and uncleanly.
+    Terminated,
+    /// The node has got SIGKILL, and no SIGTERM before that.
+    Killed,
 }
 
 pub(super) fn start_error(num: u8, error: &impl Display) -> CommandError {
@@ -167,7 +169,13 @@ impl Node {
 
     /// Whether the node is down, or has got the signal that takes it down.
     pub(super) fn is_signaled(&self) -> bool {
-        self.is_down() || self.shutdown == Shutdown::Node
+        self.is_down() || matches!(self.shutdown, Shutdown::Terminated | Shutdown::Killed)
+    }
+
+    /// Whether the node was killed or fenced before it was told to shut down.
+    pub(super) fn was_taken_down_first(&self) -> bool {
+        matches!(self.state, LabNodeState::Killed | LabNodeState::Fenced)
+            && self.shutdown != Shutdown::Terminated
     }
 
     /// Whether the node is still setting up a cluster from edited files, and has not been told to stop.
@@ -235,7 +243,9 @@ impl Node {
     }
 
     pub(super) fn kill(&mut self) {
-        self.shutdown = Shutdown::Node;
+        if self.shutdown != Shutdown::Terminated {
+            self.shutdown = Shutdown::Killed;
+        }
         self.signal(Signal::KILL);
     }
 
@@ -266,8 +276,8 @@ impl Node {
     }
 
     pub(super) fn stop(&mut self) {
-        if self.shutdown != Shutdown::Node {
-            self.shutdown = Shutdown::Node;
+        if !self.is_signaled() {
+            self.shutdown = Shutdown::Terminated;
             self.signal(Signal::TERM);
         }
         self.resume();
