@@ -114,8 +114,10 @@ fn a_service_that_cannot_start_twice_is_not_crashed() {
     let services = [
         format!("{create} && exec {REDIS}"),
         format!("{REDIS} & until redis-cli ping; do sleep 0.1; done; sleep 1; {create} && wait"),
+        // The setup fails after the check has stopped watching for that.
+        format!("{REDIS} & {create} || {{ sleep 7; {create}; exit; }}; wait"),
     ];
-    in_parallel(2, &services, |service| {
+    in_parallel(3, &services, |service| {
         let report = check_crashes(&labs_with_lease_stack(), service, 0);
 
         assert_contains_all(

@@ -193,7 +193,7 @@ impl Campaign<'_> {
             has_chosen_types: self.check.has_chosen_faults,
             has_workload: config.regions > 0,
             has_service: config.service.is_some(),
-            service_restart_error: self.check.service_restart_error.clone(),
+            service_restart_error: Arc::clone(&self.check.service_restart_error),
             has_vms: config.vm,
             has_few_runs: config.seeds().1 < seed::SEEDS_PER_TABLE && config.max_concurrent_faults.is_none(),
             effects: selected_effects(config),
@@ -233,7 +233,6 @@ impl Campaign<'_> {
             ..self.plan_run(first_seed, 0, Some(&[]))
         };
 
-        let mut service_restart_error = None;
         let mut detection_time = None;
         let mut violated = false;
         execute_runs(
@@ -244,7 +243,6 @@ impl Campaign<'_> {
             || {},
             |run, outcome| {
                 detection_time = outcome.detection_time;
-                service_restart_error.clone_from(&outcome.service_restart_error);
                 violated = !outcome.violations.is_empty();
                 if violated {
                     return self.record_outcome(&run, &outcome, report, failures);
@@ -255,7 +253,6 @@ impl Campaign<'_> {
             },
         )?;
 
-        self.check.service_restart_error = service_restart_error;
         if let Some(time) = detection_time {
             // Round up to tenths of a second, so that the value in use equals the printed value.
             let detection_time = Duration::from_millis((time.as_millis() as u64).next_multiple_of(100));
@@ -549,8 +546,8 @@ impl Campaign<'_> {
             Some(steps) => steps.to_vec(),
             None => generator::plan(seed, config, self.check.detection_time()),
         };
-        if self.check.service_restart_error.is_some() {
-            steps.retain(|step| !reboots_service(&step.fault));
+        if chosen_steps.is_none() {
+            self.check.omit_service_crashes(&mut steps);
         }
         let final_kill = match &config.replay {
             Some(schedule) => schedule.final_kill,

@@ -1,10 +1,10 @@
 //! The state that all runs of a stack check share, and the time limits that derive from it.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use uo2cb_lab::rpc::Goal;
+use uo2cb_lab::rpc::{Goal, ScheduledFault};
 use uo2cb_protocol::StackRule;
 
 use super::config::StackConfig;
@@ -12,6 +12,7 @@ use super::fault_type::FaultType;
 use super::running::crash_loop_detector::CrashLoops;
 use super::running::jobs::Jobs;
 use super::running::progress::Progress;
+use super::schedule::reboots_service;
 use crate::config::CommonConfig;
 use crate::workers::cancel::Cancel;
 
@@ -47,7 +48,7 @@ pub(super) struct StackContext<'a> {
     /// The nodes share the host's network because network namespaces are unavailable.
     pub(super) loopback: bool,
     /// Why the service's command cannot start a second time. The seeds then omit its crashes.
-    pub(super) service_restart_error: Option<String>,
+    pub(super) service_restart_error: Arc<OnceLock<String>>,
     /// The violated rules for which the check searches a reproducer.
     pub(super) minimized_rules: Arc<Mutex<Vec<StackRule>>>,
 }
@@ -74,7 +75,7 @@ impl<'a> StackContext<'a> {
             progress: Progress::new().into(),
             cancel,
             loopback: false,
-            service_restart_error: None,
+            service_restart_error: Arc::default(),
             minimized_rules: Arc::default(),
         }
     }
@@ -82,6 +83,15 @@ impl<'a> StackContext<'a> {
     /// The value of `lab up --net`.
     pub(super) fn network(&self) -> &'static str {
         if self.loopback { "loopback" } else { "namespaces" }
+    }
+
+    /// Removes the crashes of a service that cannot start twice. Returns whether there were any.
+    pub(super) fn omit_service_crashes(&self, steps: &mut Vec<ScheduledFault>) -> bool {
+        let count = steps.len();
+        if self.service_restart_error.get().is_some() {
+            steps.retain(|step| !reboots_service(&step.fault));
+        }
+        steps.len() < count
     }
 
     pub(super) fn crash_loops(&self) -> CrashLoops {

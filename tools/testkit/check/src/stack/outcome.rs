@@ -173,8 +173,6 @@ pub(super) struct RunOutcome {
     pub(super) hung_since: Option<Duration>,
     /// The longest time for which the stack was idle before it made progress towards a goal.
     pub(super) longest_idle_time: Duration,
-    /// What the [probe](Run::probes_service_restart) of the service has found.
-    pub(super) service_restart_error: Option<String>,
     /// The regions that had a member.
     pub(super) regions: BTreeSet<String>,
 }

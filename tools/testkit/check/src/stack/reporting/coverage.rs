@@ -2,6 +2,7 @@
 //! evidence for the verdict.
 
 use std::collections::BTreeSet;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use uo2cb_lab::actions::Action;
@@ -74,8 +75,8 @@ pub(crate) struct Requested {
     pub(crate) has_chosen_types: bool,
     pub(crate) has_workload: bool,
     pub(crate) has_service: bool,
-    /// Why the seeds do not crash the service.
-    pub(crate) service_restart_error: Option<String>,
+    /// Why the seeds do not crash the service. A run may still find that out.
+    pub(crate) service_restart_error: Arc<OnceLock<String>>,
     pub(crate) has_vms: bool,
     /// Whether the check has too few runs to try all `types`, and more runs would.
     pub(crate) has_few_runs: bool,
@@ -289,13 +290,11 @@ impl Exercised {
         for (kind, subject) in
             [(FaultType::Kill, "a crash of the service"), (FaultType::Pause, "a pause of the service")]
         {
-            if !requested.has_service || self.service_types.contains(&kind) {
-                continue;
-            }
-            match &requested.service_restart_error {
+            match requested.service_restart_error.get() {
                 Some(why) if kind == FaultType::Kill => {
                     lines.push(format!("{subject}, because its command cannot start twice: {why}"));
                 }
+                _ if !requested.has_service || self.service_types.contains(&kind) => {}
                 _ if requested.types.contains(&kind) => gaps.push(subject.into()),
                 _ => lines.push(format!("{subject} (needs the fault {})", kind.name())),
             }
@@ -473,7 +472,8 @@ mod tests {
 
     #[test]
     fn a_fault_of_the_service_and_one_of_a_node_do_not_stand_for_each_other() {
-        let untested = |step, service_restart_error| {
+        let untested = |step, error: Option<String>| {
+            let service_restart_error = Arc::new(error.map(OnceLock::from).unwrap_or_default());
             let types = vec![FaultType::Kill];
             let requested =
                 Requested { types, has_service: true, service_restart_error, ..Requested::default() };

@@ -91,10 +91,10 @@ pub(crate) fn execute_runs(
 /// without the faults and trials. If it violates a rule, it is returned instead of `run`.
 fn execute_with_control_run(
     check: &StackContext<'_>,
-    run: Run,
+    mut run: Run,
     cancel: &Cancel,
 ) -> Result<(Run, RunOutcome), CommandError> {
-    let outcome = execute_with_retry(check, &run, cancel)?;
+    let outcome = execute_with_retry(check, &mut run, cancel)?;
 
     // The minimizer's reruns, which are not kept, and repetitions of an earlier run get no control run.
     let is_original_run = run.keep && run.reproducer_runs.is_none() && !check.config.repeats();
@@ -126,9 +126,11 @@ fn without_faults(run: &Run) -> Run {
 }
 
 /// Executes `run`, and retries once after an error, because an overloaded host can make the check miss events.
+///
+/// A generated run first loses its crashes of the service, if these have turned out to be impossible.
 fn execute_with_retry(
     check: &StackContext<'_>,
-    run: &Run,
+    run: &mut Run,
     cancel: &Cancel,
 ) -> Result<RunOutcome, CommandError> {
     let first_error = match execute_run(check, run, cancel) {
@@ -136,6 +138,9 @@ fn execute_with_retry(
         Err(error) => error,
     };
     cancel.check()?;
+    if !run.is_exact && check.omit_service_crashes(&mut run.steps) {
+        return execute_with_retry(check, run, cancel);
+    }
 
     let result = execute_run(check, run, cancel);
     let is_same_error = result.as_ref().is_err_and(|error| error.message == first_error.message);

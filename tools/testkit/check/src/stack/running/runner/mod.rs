@@ -78,7 +78,7 @@ use crate::stack::context::StackContext;
 use crate::stack::generating::freeze_trial::frozen_nodes;
 use crate::stack::generating::trial_timing::reaction_time;
 use crate::stack::outcome::{LastPhase, Run, RunOutcome};
-use crate::stack::schedule::{PERMANENT, end_of, last_requesters, stages};
+use crate::stack::schedule::{PERMANENT, end_of, last_requesters, reboots_service, stages};
 use crate::workers::cancel::Cancel;
 
 /// A fence that follows a fault within the grace period is attributed to that fault. This is the minimum
@@ -152,7 +152,8 @@ pub(crate) fn execute_run(
     check.progress.end_run(dir);
     if run.probes_service_restart && outcome.error.is_none() && outcome.violations.is_empty() {
         match service_start::probe_restart(check, &lab) {
-            Ok(why) => outcome.service_restart_error = why,
+            Ok(Some(why)) => drop(check.service_restart_error.set(why)),
+            Ok(None) => {}
             Err(error) => outcome.error = Some(error),
         }
     }
@@ -320,7 +321,13 @@ impl<'a> Runner<'a> {
         if let Some(why) = &self.snapshot.service_exit {
             // The stack may have failed because of that.
             self.outcome.violations.clear();
-            return Err(CommandError::new(format!("{why}; see {}", escape_path(&self.run.dir))));
+            let mut cause = "";
+            if self.outcome.steps.iter().any(|(_, step)| reboots_service(&step.fault)) {
+                cause = "after an injected crash, ";
+                // The probe has not waited long enough to see this.
+                let _ = self.check.service_restart_error.set(why.clone());
+            }
+            return Err(CommandError::new(format!("{cause}{why}; see {}", escape_path(&self.run.dir))));
         }
         self.outcome.has_late_fence = matches!(result, Err(Abort::LateFence));
         let recorded = self.end_unfinished_holds();
