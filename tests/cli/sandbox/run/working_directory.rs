@@ -170,7 +170,7 @@ fn other_changes_stay_private() {
 #[ignore = "host tier: needs root"]
 fn the_new_files_of_a_lab_node_reach_the_host_or_cause_a_warning() {
     let rows = "
-        $UO lab up --nodes 2 --mode user --die-with-parent >/dev/null 2>&1; echo $? => 0
+        \"$UO\" lab up --nodes 2 --mode user --die-with-parent >/dev/null 2>&1; echo $? => 0
         uo lab run all -- sh -c 'echo $UO2CB_NODE >$UO2CB_NODE.xml'; cat n1.xml n2.xml => 0 n1 n2
         uo lab run 1 --shared-namespaces -- touch kept; errors 'does not get /kept' => 0 does not get /kept
         uo lab run 1 --shared-namespaces -- ls kept; wc -l <$ERRORS => kept 0 0
