@@ -127,7 +127,7 @@ fn without_faults(run: &Run) -> Run {
 
 /// Executes `run`, and retries once after an error, because an overloaded host can make the check miss events.
 ///
-/// A generated run first loses its crashes of the service, if these have turned out to be impossible.
+/// If the service turns out to be unable to start twice, a generated run starts over without crashing it.
 fn execute_with_retry(
     check: &StackContext<'_>,
     run: &mut Run,
