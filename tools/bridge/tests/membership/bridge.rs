@@ -1,4 +1,4 @@
-//! The simulated bridges, which drive a roster and a group as the real event loop does.
+//! The simulated bridges, which drive a roster and the regions' groups as the real event loop does.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -9,24 +9,23 @@ use uo2cb_bridge::membership::{
 
 use crate::corosync_model::Channel;
 use crate::fencing::FenceTimes;
-use crate::missed_rings::Witnesses;
 use crate::needless_fences::Knowledge;
-use crate::sim::{Event, MS, Micros, SEC, Sim, instant, us};
+use crate::sim::{Event, MS, Micros, Region, SEC, Sim, instant, us};
+use crate::witnesses::Witness;
 
 /// If a bridge sends no report for this long, the watchdog process removes the symlink of the bridge's node.
 const WATCHDOG_TIMEOUT: Micros = 3 * SEC;
-pub(crate) const REGION: &str = "R";
 /// The watchdog always allows a bridge at least this much time between two reports.
 const MIN_REPORT_TIMEOUT: Micros = SEC;
 const TICK: Micros = 500 * MS;
 
 pub(crate) struct Bridge {
-    /// Identifies the process. It is no incarnation of the region.
+    /// Identifies the process. It is no incarnation of a region.
     pub(crate) id: Incarnation,
     pub(crate) roster: Roster,
     pub(crate) outbox: VecDeque<Report>,
     pub(crate) quorum: Option<(Ring, bool)>,
-    pub(crate) membership: Option<Membership>,
+    pub(crate) memberships: BTreeMap<Region, Membership>,
     /// The time until which the bridge is frozen.
     pub(crate) frozen_until: Micros,
     /// Whether the whole node is frozen, including the watchdog.
@@ -34,7 +33,7 @@ pub(crate) struct Bridge {
     /// The time of the bridge's last report to the watchdog, and the lease expiry in that report.
     pub(crate) last_report: (Micros, Option<Micros>),
     pub(crate) knowledge: Knowledge,
-    pub(crate) witnesses: Witnesses,
+    pub(crate) witness: Witness,
 }
 
 pub(crate) struct Membership {
@@ -45,6 +44,12 @@ pub(crate) struct Membership {
     /// Whether this member has unlinked a failed one.
     has_evicted: bool,
     pub(crate) fence_times: BTreeMap<Incarnation, FenceTimes>,
+}
+
+impl Bridge {
+    pub(crate) fn groups(memberships: &BTreeMap<Region, Membership>) -> Vec<(String, &Group)> {
+        memberships.iter().map(|(region, membership)| ((*region).to_owned(), &membership.group)).collect()
+    }
 }
 
 /// All bridges have the same pid, as happens in containers.
@@ -58,20 +63,21 @@ impl Sim {
     }
 
     pub(crate) fn membership(&mut self, incarnation: Incarnation) -> Option<&mut Membership> {
-        self.owner(incarnation)?.membership.as_mut().filter(|one| one.group.incarnation() == incarnation)
+        self.owner(incarnation)?.memberships.values_mut().find(|one| one.group.incarnation() == incarnation)
     }
 
     /// The bridge that has this ID, or whose membership has it.
     pub(crate) fn owner(&mut self, id: Incarnation) -> Option<&mut Bridge> {
         let has_id = |bridge: &&mut Bridge| {
-            bridge.id == id || bridge.membership.as_ref().is_some_and(|one| one.group.incarnation() == id)
+            bridge.id == id || bridge.memberships.values().any(|one| one.group.incarnation() == id)
         };
         self.nodes.get_mut(&id.node)?.bridge.as_mut().filter(has_id)
     }
 
     pub(crate) fn start(&mut self, node: u32) {
         let state = &self.nodes[&node];
-        if !state.powered || state.in_maintenance || state.is_bridge_disabled || state.bridge.is_some() {
+        let is_disabled = state.in_maintenance || state.is_bridge_disabled || state.volumes.is_empty();
+        if !state.powered || is_disabled || state.bridge.is_some() {
             return;
         }
         if !self.engine.is_free(node, Channel::Bridges) {
@@ -85,12 +91,12 @@ impl Sim {
             roster: Roster::new(member(node), Some(Boot(state.boot)), id.number << 32, instant(self.now)),
             outbox: VecDeque::new(),
             quorum: None,
-            membership: None,
+            memberships: BTreeMap::new(),
             frozen_until: 0,
             is_paused: false,
             last_report: (self.now, None),
             knowledge: Knowledge::default(),
-            witnesses: Witnesses::default(),
+            witness: Witness::default(),
         };
         self.reset_fenced_nodes_that_know_idle_nodes();
         self.node(node).bridge = Some(bridge);
@@ -100,18 +106,20 @@ impl Sim {
         self.join(Channel::Bridges, id, member(node));
         self.schedule(WATCHDOG_TIMEOUT, Event::Watchdog(id));
         self.schedule_within(TICK, Event::Tick(id));
-        self.schedule_within(TICK, Event::JoinRegion(id));
+        for region in self.nodes[&node].volumes.keys().copied().collect::<Vec<_>>() {
+            self.schedule_within(TICK, Event::JoinRegion(id, region));
+        }
     }
 
-    pub(crate) fn join_region(&mut self, id: Incarnation) {
+    pub(crate) fn join_region(&mut self, id: Incarnation, region: Region) {
         let (node, now) = (id.node, self.now);
         let Some(bridge) = self.bridge(id) else { return };
         let (is_frozen, quorum) = (bridge.frozen_until > now, bridge.quorum);
 
         let state = &self.nodes[&node];
-        let is_blocked = is_frozen || state.stale_user.is_some() || now < state.standby_until;
-        if is_blocked || !self.engine.is_free(node, Channel::Region) {
-            return self.schedule(SEC, Event::JoinRegion(id));
+        let is_blocked = is_frozen || state.volumes[region].stale_user.is_some() || now < state.standby_until;
+        if is_blocked || !self.engine.is_free(node, Channel::Region(region)) {
+            return self.schedule(SEC, Event::JoinRegion(id, region));
         }
 
         self.last_id += 1;
@@ -124,19 +132,20 @@ impl Sim {
             group.handle(instant(now), Input::Quorum(ring, quorate));
         }
 
-        self.boots.insert(incarnation, state.boot);
-        let state = self.node(node);
-        state.tree.clear();
-        state.bridge.as_mut().unwrap().membership = Some(Membership {
+        self.origins.insert(incarnation, (state.boot, region));
+        self.volume(incarnation).tree.clear();
+        let membership = Membership {
             group,
             link_ops: VecDeque::new(),
             outbox: VecDeque::new(),
             timeout: None,
             has_evicted: false,
             fence_times: BTreeMap::new(),
-        });
-        self.log(|| format!("n{node} joins as {}", incarnation.number));
-        self.join(Channel::Region, incarnation, member(node));
+        };
+        self.bridge(id).unwrap().memberships.insert(region, membership);
+        self.log(|| format!("n{node} joins {region} as {}", incarnation.number));
+        self.observe_join(node);
+        self.join(Channel::Region(region), incarnation, member(node));
     }
 
     /// Passes `event` to the bridge or the membership with this ID.
@@ -151,12 +160,14 @@ impl Sim {
             return self.defer(time, event);
         }
 
-        let Bridge { id: bridge_id, roster, membership, quorum, .. } = bridge;
+        let Bridge { id: bridge_id, roster, memberships, quorum, .. } = bridge;
         let bridge_id = *bridge_id;
-        let mut inputs = Vec::new();
         match event {
             Event::Input(_, input) if id == bridge_id => roster.handle(now, &input),
-            Event::Input(_, input) => inputs.push(input),
+            Event::Input(_, input) => {
+                let membership = memberships.values_mut().find(|one| one.group.incarnation() == id);
+                membership.unwrap().group.handle(now, input);
+            }
             Event::Quorum(_, report) => roster.on_quorum_report(now, &report, cluster_size),
             Event::Report(_, from, report) => roster.on_report(now, from, report),
             _ => {}
@@ -166,32 +177,30 @@ impl Sim {
             if let Input::Quorum(ring, quorate) = input {
                 *quorum = Some((ring, quorate));
             }
-            inputs.push(input);
+            memberships.values_mut().for_each(|one| one.group.handle(now, input.clone()));
         }
 
         let mut actions = Vec::new();
-        if let Some(Membership { group, .. }) = membership {
-            inputs.into_iter().for_each(|input| group.handle(now, input));
+        for (region, Membership { group, .. }) in memberships {
             if group.poll_timeout().is_some_and(|due| due <= now) {
                 group.handle_timeout(now);
             }
-            if let Some(input) = roster.advise(REGION, group) {
+            if let Some(input) = roster.advise(region, group) {
                 group.handle(now, input);
             }
-            actions.extend(std::iter::from_fn(|| group.poll_action()));
+            let incarnation = group.incarnation();
+            actions.extend(std::iter::from_fn(|| Some((incarnation, group.poll_action()?))));
         }
 
         if !is_tick || !actions.is_empty() {
             self.log(|| format!("{line} -> {actions:?}"));
         }
         self.answer_query(bridge_id, is_tick);
-        if is_tick {
-            self.request_fences(bridge_id);
-            self.schedule(TICK, Event::Tick(id));
-        }
         self.finish_call(bridge_id, actions);
-        if is_tick {
-            self.check_missed_ring(node);
+        if is_tick && self.bridge(id).is_some() {
+            self.schedule(TICK, Event::Tick(id));
+            self.check_witnesses(node);
+            self.request_fences(id);
             self.deliver_late_confirmations(node);
         }
     }
@@ -202,8 +211,9 @@ impl Sim {
             return;
         }
 
-        let regions = self.is_using(id.node).then(|| REGION.to_owned()).into_iter().collect();
-        let state = LocalState { nodes: self.nodes.keys().copied().collect(), regions };
+        let regions = self.nodes[&id.node].volumes.keys().filter(|region| self.is_using(id.node, region));
+        let regions = regions.map(|region| (*region).to_owned()).collect();
+        let state = LocalState { nodes: self.tree_nodes(), regions };
         let bridge = self.bridge(id).unwrap();
         if let Some(report) = bridge.roster.finish_query(now, state) {
             bridge.outbox.push_back(report);
@@ -211,34 +221,39 @@ impl Sim {
         }
     }
 
-    pub(crate) fn is_using(&self, node: u32) -> bool {
-        self.nodes[&node].tree.contains_key(&node) || self.nodes[&node].stale_user.is_some()
+    pub(crate) fn is_using(&self, node: u32, region: Region) -> bool {
+        let volume = self.nodes[&node].volumes.get(region);
+        volume.is_some_and(|volume| volume.tree.contains_key(&node) || volume.stale_user.is_some())
     }
 
-    /// Performs the group's actions, and schedules its next timeout.
-    fn finish_call(&mut self, id: Incarnation, actions: Vec<Action>) {
+    /// Performs the groups' actions, and schedules their next timeouts.
+    fn finish_call(&mut self, id: Incarnation, actions: Vec<(Incarnation, Action)>) {
         let now = self.now;
         let bridge = self.bridge(id).unwrap();
-        let lease_end = bridge.membership.as_ref().and_then(|one| one.group.good_until());
+        let lease_end = bridge.memberships.values().filter_map(|one| one.group.good_until()).min();
         bridge.last_report = (now, lease_end.map(us));
-        let Some(membership) = &mut bridge.membership else { return };
 
-        let incarnation = membership.group.incarnation();
-        let timeout = membership.group.poll_timeout().map(us);
-        // Schedule only one timeout event per deadline.
-        let before = std::mem::replace(&mut membership.timeout, timeout);
-        match timeout {
-            Some(timeout) if timeout <= now => {
-                self.violation = Some(format!("n{} has a timeout in the past", id.node))
+        for incarnation in self.incarnations(id.node) {
+            let membership = self.membership(incarnation).unwrap();
+            let timeout = membership.group.poll_timeout().map(us);
+            // Schedule only one timeout event per deadline.
+            let before = std::mem::replace(&mut membership.timeout, timeout);
+            match timeout {
+                Some(timeout) if timeout <= now => {
+                    self.violation = Some(format!("n{} has a timeout in the past", id.node))
+                }
+                Some(timeout) if before != Some(timeout) => {
+                    self.schedule(timeout - now, Event::Timeout(incarnation))
+                }
+                _ => {}
             }
-            Some(timeout) if before != Some(timeout) => {
-                self.schedule(timeout - now, Event::Timeout(incarnation))
-            }
-            _ => {}
         }
 
-        for action in actions {
-            self.perform(incarnation, action);
+        for (incarnation, action) in actions {
+            // The departure from one region can end the bridge.
+            if self.membership(incarnation).is_some() {
+                self.perform(incarnation, action);
+            }
         }
     }
 
@@ -250,6 +265,9 @@ impl Sim {
                 self.schedule_within(2 * MS, Event::Send(incarnation));
             }
             Action::Link(_) | Action::Unlink(_) => {
+                if action == Action::Link(incarnation) {
+                    self.check_join(own);
+                }
                 self.membership(incarnation).unwrap().link_ops.push_back(action);
                 self.schedule_within(5 * MS, Event::LinkOp(incarnation));
             }
@@ -260,7 +278,7 @@ impl Sim {
                 }
             }
             Action::Note(Note::Fenced(node)) => {
-                let gone = self.nodes[&own].tree.get(&node);
+                let gone = self.nodes[&own].volumes[self.region(incarnation)].tree.get(&node);
                 if self.fence == FencePolicy::Confirm && gone.is_some_and(|gone| self.users().contains(gone))
                 {
                     self.violation = Some(format!("n{own} unlinks n{node} without a fence"));
@@ -269,11 +287,9 @@ impl Sim {
                 self.membership(incarnation).unwrap().has_evicted = true;
             }
             Action::Note(Note::GivenUp(reason)) => {
-                if reason == Reason::MissedRing && self.nodes.len() > 2 && !self.has_enough_witnesses(own) {
-                    self.node(own).healthy = false;
-                }
+                self.check_give_up(incarnation, reason);
                 if matches!(self.membership(incarnation).unwrap().group.phase(), Phase::Ending(Some(_))) {
-                    self.leave_consumers_running(own);
+                    self.leave_consumers_running(incarnation);
                 }
             }
             Action::Note(Note::Ended(_) | Note::Alive(_)) => {}
@@ -284,9 +300,12 @@ impl Sim {
         let node = incarnation.node;
         self.departed(incarnation, how);
         self.last_change = self.now;
+        let region = self.region(incarnation);
         let bridge = self.owner(incarnation).unwrap();
         let id = bridge.id;
-        let Phase::Ended(reason) = bridge.membership.take().unwrap().group.phase() else { unreachable!() };
+        let Phase::Ended(reason) = bridge.memberships.remove(region).unwrap().group.phase() else {
+            unreachable!()
+        };
 
         if self.nodes[&node].healthy && reason.is_some() {
             self.violation = Some(format!("healthy n{node} has given up"));
@@ -295,18 +314,19 @@ impl Sim {
         if matches!(reason, Some(Reason::EngineLost | Reason::Silent)) || !self.engine.nodes[&node].running {
             self.kill_bridge(node);
         } else {
-            self.schedule_within(3 * SEC, Event::JoinRegion(id));
+            self.schedule_within(3 * SEC, Event::JoinRegion(id, region));
         }
     }
 
     /// The node is losing its own symlink. Its consumers may ignore that, unless the policy relies on them.
-    fn leave_consumers_running(&mut self, node: u32) {
-        let user = self.nodes[&node].tree.get(&node).copied().filter(|_| !self.is_fenced(node));
-        let Some(user) = user.filter(|_| self.fence == FencePolicy::Confirm) else { return };
-        if self.nodes[&node].has_stuck_consumer {
-            self.node(node).stale_user = Some(user);
+    fn leave_consumers_running(&mut self, user: Incarnation) {
+        if self.fence != FencePolicy::Confirm || !self.members().contains(&user) {
+            return;
+        }
+        if self.nodes[&user.node].has_stuck_consumer {
+            self.volume(user).stale_user = Some(user);
         } else if self.rng.chance(40) {
-            self.node(node).stale_user = Some(user);
+            self.volume(user).stale_user = Some(user);
             self.schedule_within(20 * SEC, Event::Unmount(user));
         }
     }
@@ -323,13 +343,15 @@ impl Sim {
         // A bridge may have stale state if it has just been thawed, or if Corosync is not delivering messages
         // to it.
         let stale = now < bridge.frozen_until + 100 * MS || !delivers;
-        let Some(action) = bridge.membership.as_mut().unwrap().link_ops.pop_front() else { return };
-        let has_evicted = bridge.membership.as_ref().unwrap().has_evicted;
+        let membership = self.membership(incarnation).unwrap();
+        let Some(action) = membership.link_ops.pop_front() else { return };
+        let has_evicted = membership.has_evicted;
         self.log(|| format!("n{} does {action:?}", incarnation.node));
 
         // One of two nodes that was fenced from its storage in a partition cannot learn that from a later member.
         let is_harmless = self.nodes.len() == 2 && self.is_fenced(3 - incarnation.node) && !has_evicted;
-        let node = self.nodes.get_mut(&incarnation.node).unwrap();
+        let region = self.region(incarnation);
+        let node = self.nodes.get_mut(&incarnation.node).unwrap().volumes.get_mut(region).unwrap();
         let mut relinks_evicted = false;
         let answer = match action {
             Action::Link(other) if refused => Some(Input::Refused(other)),
@@ -383,13 +405,17 @@ impl Sim {
     /// Kills the bridge, which has no chance to leave its groups. The watchdog immediately removes the node's own
     /// symlink.
     pub(crate) fn kill_bridge(&mut self, node: u32) {
-        self.leave_consumers_running(node);
+        let incarnations = self.incarnations(node);
+        incarnations.iter().for_each(|user| self.leave_consumers_running(*user));
         self.last_change = self.now;
+
         let state = self.node(node);
         state.healthy = false;
-        state.tree.remove(&node);
+        for volume in state.volumes.values_mut() {
+            volume.tree.remove(&node);
+        }
         if let Some(bridge) = state.bridge.take() {
-            for id in bridge.membership.map(|one| one.group.incarnation()).into_iter().chain([bridge.id]) {
+            for id in incarnations.into_iter().chain([bridge.id]) {
                 self.departed(id, Departure::Died);
             }
         }

@@ -1,27 +1,31 @@
-//! A model of Corosync for two process groups: rings, quorum, membership changes, and totally ordered messages.
+//! A model of Corosync for a bridge's process groups: rings, quorum, membership changes, and totally ordered messages.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use uo2cb_bridge::membership::{Departure, Incarnation, Input, Member, QuorumReport, Ring};
 
 use crate::faults::Fault;
-use crate::sim::{Event, MS, Micros, Sim};
+use crate::sim::{Event, MS, Micros, REGIONS, Region, SEC, Sim};
+use crate::votes::{QuorumOption, Votes};
 
 /// Added to a node's number to form the member id of a silent process on that node. A silent process joins
 /// the group but never sends a message.
 const SILENT_MEMBER_OFFSET: u32 = 100;
+const LAST_MAN_STANDING_WINDOW: Micros = 4 * SEC;
+const CHANNELS: [Channel; 3] = [Channel::Bridges, Channel::Region(REGIONS[0]), Channel::Region(REGIONS[1])];
 
 /// The Corosync instances of all nodes.
 pub(crate) struct Corosync {
     pub(crate) nodes: BTreeMap<u32, State>,
+    pub(crate) votes: Votes,
     seq: u64,
 }
 
 /// A process group. A bridge has a connection for each, and their events can overtake each other.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) enum Channel {
     Bridges,
-    Region,
+    Region(Region),
 }
 
 #[derive(Default)]
@@ -41,21 +45,25 @@ pub(crate) struct State {
     pub(crate) frozen: bool,
     /// The node's side of a network partition.
     pub(crate) side: u8,
-    ring: Ring,
+    pub(crate) ring: Ring,
     pub(crate) ring_nodes: BTreeSet<u32>,
-    /// Whether this instance has been in a ring with all nodes.
+    /// Whether `wait_for_all` is over.
     has_seen_all: bool,
+    expected_votes: u32,
     /// Whether an administrator has granted quorum to this ring.
     is_forced: bool,
+    is_quorate: bool,
+    /// The nodes that have been in this ring ever since the last report of a quorate ring.
+    companions: BTreeSet<u32>,
     /// The nodes that have entered the ring since the last report of the quorum service.
     arrived: BTreeSet<u32>,
     last_quorum_report: Micros,
-    connections: [Connection; 2],
+    connections: BTreeMap<Channel, Connection>,
 }
 
 impl Corosync {
-    pub(crate) fn new(count: u32) -> Self {
-        let mut engine = Self { nodes: BTreeMap::new(), seq: 0 };
+    pub(crate) fn new(count: u32, votes: Votes) -> Self {
+        let mut engine = Self { nodes: BTreeMap::new(), votes, seq: 0 };
         (1..=count).for_each(|node| engine.start(node));
         engine
     }
@@ -71,12 +79,16 @@ impl Corosync {
             ring,
             ring_nodes: BTreeSet::from([node]),
             has_seen_all: false,
+            expected_votes: self.votes.expected(),
             is_forced: false,
+            is_quorate: false,
+            companions: BTreeSet::new(),
             arrived: BTreeSet::new(),
             last_quorum_report: 0,
-            connections: Default::default(),
+            connections: CHANNELS.map(|channel| (channel, Connection::default())).into(),
         };
         self.nodes.insert(node, state);
+        self.state_mut(node).is_quorate = self.count_votes(node);
     }
 
     pub(crate) fn state_mut(&mut self, node: u32) -> &mut State {
@@ -89,16 +101,16 @@ impl Corosync {
     }
 
     fn connection(&self, node: u32, channel: Channel) -> &Connection {
-        &self.nodes[&node].connections[channel as usize]
+        &self.nodes[&node].connections[&channel]
     }
 
     fn connection_mut(&mut self, node: u32, channel: Channel) -> &mut Connection {
-        &mut self.state_mut(node).connections[channel as usize]
+        self.state_mut(node).connections.get_mut(&channel).unwrap()
     }
 
     /// The group in which `id` is, and its member there.
     fn find(&self, id: Incarnation) -> Option<(Channel, Member)> {
-        [Channel::Bridges, Channel::Region].into_iter().find_map(|channel| {
+        CHANNELS.into_iter().find_map(|channel| {
             let (member, _) = self.connection(id.node, channel).own.filter(|(_, own)| *own == id)?;
             Some((channel, member))
         })
@@ -136,18 +148,28 @@ impl Corosync {
         self.nodes[&one].ring == self.nodes[&other].ring
     }
 
-    fn is_two_node(&self) -> bool {
-        self.nodes.len() == 2
+    pub(crate) fn has_quorum(&self, node: u32) -> bool {
+        self.nodes[&node].is_quorate
     }
 
-    /// With `two_node`, a node has quorum from the moment at which it has seen its peer (`wait_for_all`).
-    pub(crate) fn has_quorum(&self, node: u32) -> bool {
+    /// Whether the current ring of `node` would get quorum now.
+    fn count_votes(&self, node: u32) -> bool {
         let state = &self.nodes[&node];
-        if self.is_two_node() {
-            state.has_seen_all
-        } else {
-            state.is_forced || state.ring_nodes.len() * 2 > self.nodes.len()
-        }
+        let is_waiting = self.votes.waits_for_all() && !state.has_seen_all;
+        state.is_forced || !is_waiting && self.is_quorum(&state.ring_nodes, state.expected_votes)
+    }
+
+    fn is_quorum(&self, nodes: &BTreeSet<u32>, expected_votes: u32) -> bool {
+        let partitions = self.nodes.keys().filter(|node| self.runs(**node)).map(|node| self.reachable(*node));
+        let largest = partitions.max_by_key(|nodes| (nodes.len(), std::cmp::Reverse(nodes.first().copied())));
+        self.votes.is_quorum(nodes, expected_votes, largest.as_ref() == Some(nodes))
+    }
+
+    /// Whether `node` runs, and the nodes that it can reach are the only quorum.
+    pub(crate) fn is_in_majority(&self, node: u32) -> bool {
+        let nodes = self.reachable(node);
+        let is_tie = self.votes.option == QuorumOption::TwoNode && nodes.len() == 1;
+        self.runs(node) && !is_tie && self.is_quorum(&nodes, self.votes.expected())
     }
 }
 
@@ -186,16 +208,37 @@ impl Sim {
         if let Some((_, id)) = self.engine.connection(node, Channel::Bridges).own {
             self.schedule(time - self.now, Event::Quorum(id, report));
         }
+
+        let state = self.engine.state_mut(node);
+        let has_stayed = state.companions.is_superset(&state.ring_nodes);
+        state.companions = if quorate { state.ring_nodes.clone() } else { BTreeSet::new() };
+        self.observe_quorum(node);
+        self.observe_failures(node, has_stayed);
+    }
+
+    /// Counts the votes in the ring of `node` again, and reports a change.
+    fn recount_votes(&mut self, node: u32) {
+        let is_quorate = self.engine.count_votes(node);
+        if std::mem::replace(&mut self.engine.state_mut(node).is_quorate, is_quorate) != is_quorate {
+            self.last_change = self.now;
+            self.report_quorum(node);
+        }
+    }
+
+    pub(crate) fn lower_expected_votes(&mut self, node: u32, seq: u64) {
+        let state = &self.engine.nodes[&node];
+        if state.ring.seq == seq && state.is_quorate && self.engine.can_deliver(node) {
+            let votes = self.engine.votes.sum(&state.ring_nodes);
+            self.engine.state_mut(node).expected_votes = votes;
+        }
     }
 
     /// Grants quorum to the ring of `node` without forming a new one, as `corosync-quorumtool -e` does.
     pub(crate) fn force_quorum(&mut self, node: u32) {
-        self.last_change = self.now;
         for node in self.engine.nodes[&node].ring_nodes.clone() {
             let state = self.engine.state_mut(node);
             (state.is_forced, state.has_seen_all) = (true, true);
-            self.report_quorum(node);
-            self.observe_quorum(node);
+            self.recount_votes(node);
         }
     }
 
@@ -227,7 +270,6 @@ impl Sim {
         self.notify(id.node, channel, self.engine.ring_input(state.ring, &state.ring_nodes));
         if channel == Channel::Bridges {
             self.report_quorum(id.node);
-            self.observe_quorum(id.node);
         }
         self.schedule(0, Event::Join(id));
     }
@@ -267,8 +309,8 @@ impl Sim {
         }
     }
 
-    /// Makes a process on `node` join the region's group, or leave it if `joins` is false. The process never sends a
-    /// message.
+    /// Makes a process on `node` join the first region's group, or leave it if `joins` is false. The process never
+    /// sends a message.
     pub(crate) fn set_silent_member(&mut self, node: u32, joins: bool) {
         if !self.engine.can_deliver(node) {
             // While the ring cannot deliver messages, a join is dropped and a leave is retried later.
@@ -276,17 +318,18 @@ impl Sim {
                 self.schedule(20 * MS, Event::Fault(Fault::SilentMember(node, joins)))
             };
         }
+        let channel = Channel::Region(REGIONS[0]);
         let silent = Member { node: node + SILENT_MEMBER_OFFSET, pid: 1 };
-        let connection = self.engine.connection_mut(node, Channel::Region);
+        let connection = self.engine.connection_mut(node, channel);
         if connection.silent_member.is_some() == joins {
             return;
         }
         connection.silent_member = joins.then_some(silent);
         for other in self.engine.nodes[&node].ring_nodes.clone() {
             if joins {
-                self.notify_members(other, Channel::Region, Vec::new(), vec![(silent, false)]);
+                self.notify_members(other, channel, Vec::new(), vec![(silent, false)]);
             } else {
-                self.notify_members(other, Channel::Region, vec![(silent, Departure::Left)], Vec::new());
+                self.notify_members(other, channel, vec![(silent, Departure::Left)], Vec::new());
             }
         }
     }
@@ -319,6 +362,8 @@ impl Sim {
             rest.retain(|node| !partition.contains(node));
             let same = partition.iter().all(|node| self.engine.same_ring(*node, first));
             if same && self.engine.nodes[&first].ring_nodes == partition {
+                // The quorum device may have changed its mind.
+                partition.iter().for_each(|node| self.recount_votes(*node));
                 continue;
             }
             // Transient rings may form first. The quorum service does not report them.
@@ -337,7 +382,10 @@ impl Sim {
         self.engine.seq += 4;
         let Some(first) = nodes.first() else { return };
         let ring = Ring { node: *first, seq: self.engine.seq };
-        let has_all_nodes = nodes.len() == self.nodes.len();
+        let states = || nodes.iter().map(|node| &self.engine.nodes[node]);
+        let has_seen_all = nodes.len() == self.nodes.len() || states().any(|state| state.has_seen_all);
+        let expected_votes =
+            states().map(|state| state.expected_votes).fold(self.engine.votes.sum(nodes), u32::max);
         self.log(|| format!("ring {ring:?} of {nodes:?}, final: {is_final}"));
 
         let before: BTreeMap<_, _> = nodes.iter().map(|node| (*node, self.engine.nodes[node].ring)).collect();
@@ -346,12 +394,15 @@ impl Sim {
             let state = self.engine.state_mut(*node);
             state.ring = ring;
             state.ring_nodes.clone_from(nodes);
-            state.has_seen_all |= has_all_nodes;
+            state.has_seen_all = has_seen_all;
+            state.expected_votes = expected_votes;
+            state.companions.retain(has_stayed);
             state.is_forced = false;
             state.arrived.extend(nodes.iter().filter(|other| !has_stayed(other)));
+            self.engine.state_mut(*node).is_quorate = self.engine.count_votes(*node);
             self.observe_ring(*node, has_stayed);
 
-            for channel in [Channel::Bridges, Channel::Region] {
+            for channel in CHANNELS {
                 let has_moved = |member: &Member| !has_stayed(&Corosync::host(*member));
                 let left = self.engine.connection(*node, channel).reported.iter().copied().filter(has_moved);
                 let left = left.map(|member| (member, Departure::NodeDown)).collect();
@@ -366,8 +417,9 @@ impl Sim {
             }
             if is_final {
                 self.report_quorum(*node);
-                self.observe_quorum(*node);
-                self.record_missed_ring(*node);
+            }
+            if is_final && self.engine.votes.option == QuorumOption::LastManStanding {
+                self.schedule(LAST_MAN_STANDING_WINDOW, Event::LowerExpectedVotes(*node, ring.seq));
             }
         }
     }

@@ -3,7 +3,7 @@
 use uo2cb_bridge::membership::{Departure, FencePolicy, Input, Reason};
 
 use crate::corosync_model::Channel;
-use crate::sim::{Event, MS, Micros, SEC, Sim};
+use crate::sim::{Event, MS, Micros, REGIONS, Region, SEC, Sim, Volume};
 
 pub(crate) const HEAL_TIME: Micros = 60 * SEC;
 /// The time that Corosync takes to detect a missing node.
@@ -32,11 +32,13 @@ pub(crate) enum Fault {
     FreezeBridge(u32, Micros),
     /// A process that never sends anything joins the group on this node (true), or leaves it.
     SilentMember(u32, bool),
-    /// The bridge on this node leaves the group cleanly.
-    Leave(u32),
-    /// The node leaves the region, and stays out for this time.
+    /// The bridge on this node leaves the region cleanly.
+    Leave(u32, Region),
+    /// The node gives up this region alone.
+    RemoveOwnLink(u32, Region),
+    /// The node leaves all regions, and stays out for this time.
     Standby(u32, Micros),
-    /// The bridge stops cleanly once it has left the region. With `true`, Corosync then stops too.
+    /// The bridge stops cleanly once it has left all regions. With `true`, Corosync then stops too.
     Stop(u32, bool),
     StopEngine(u32),
     /// Ends a `Stop`.
@@ -68,7 +70,8 @@ impl Sim {
             }
 
             let duration = self.rng.below(8 * SEC);
-            let (fault, end) = match self.rng.below(9) {
+            let region = REGIONS[self.rng.below(2) as usize];
+            let (fault, end) = match self.rng.below(10) {
                 _ if self.has_one_fault && self.rng.chance(60) => {
                     (Fault::Partition(1 << node), Some(Fault::Heal))
                 }
@@ -79,7 +82,8 @@ impl Sim {
                 6 => (Fault::FreezeBridge(node, duration), None),
                 // A silent member never sends a message. While it is in the group, no node can come up.
                 7 => (Fault::SilentMember(node, true), Some(Fault::SilentMember(node, false))),
-                _ if self.rng.chance(30) => (Fault::Leave(node), None),
+                8 if self.rng.chance(50) => (Fault::Leave(node, region), None),
+                8 => (Fault::RemoveOwnLink(node, region), None),
                 _ if self.rng.chance(50) => (Fault::Fence(node), Some(Fault::PowerOn(node))),
                 _ => (Fault::PowerOff(node), Some(Fault::PowerOn(node))),
             };
@@ -114,7 +118,7 @@ impl Sim {
         let other = 1 + node % all.len() as u32;
         let others = all.iter().copied().filter(|one| *one != node);
         let mut steps = Vec::new();
-        match self.rng.below(10) {
+        match self.rng.below(13) {
             // A node reboots before its fence.
             0 => {
                 steps.push((0, Fault::BreakDevice(self.rng.below(15 * SEC))));
@@ -205,6 +209,31 @@ impl Sim {
                     steps.extend([(2 * SEC, Fault::Partition(1 << node)), (8 * SEC, Fault::Heal)]);
                 }
             }
+            // While one node is in maintenance, another reboots before its failure is noticed, or pauses.
+            9 => {
+                steps.extend([(0, Fault::Stop(other, true)), (25 * SEC, Fault::Return(other))]);
+                if self.rng.chance(50) {
+                    steps.push((8 * SEC, Fault::Pause(node, 4 * SEC)));
+                } else {
+                    steps.extend([
+                        (8 * SEC, Fault::PowerOff(node)),
+                        (8 * SEC + 200 * MS, Fault::PowerOn(node)),
+                    ]);
+                }
+            }
+            // After a power failure, one node starts alone. The others see each other before they see that node.
+            10 => {
+                steps.extend(all.iter().map(|one| (0, Fault::PowerOff(*one))));
+                steps.extend([(SEC, Fault::PowerOn(node)), (6 * SEC, Fault::Unblock(node))]);
+                steps.push((12 * SEC, Fault::Partition(1 << node)));
+                steps.extend(others.map(|peer| (13 * SEC, Fault::PowerOn(peer))));
+                steps.push((15 * SEC + self.rng.below(15 * SEC), Fault::Heal));
+            }
+            // Several nodes pause together. Their peer leaves.
+            11 => {
+                steps.extend([(0, Fault::BreakDevice(10 * SEC)), (3 * SEC, Fault::Standby(node, 10 * SEC))]);
+                steps.extend(others.map(|peer| (0, Fault::Pause(peer, 6 * SEC))));
+            }
             // After a power failure, only one node boots at first.
             _ => {
                 steps.extend(all.iter().map(|one| (0, Fault::PowerOff(*one))));
@@ -266,7 +295,11 @@ impl Sim {
             Fault::KillBridge(node) => return self.kill_bridge(node),
             Fault::SilentMember(node, joins) => return self.set_silent_member(node, joins),
             Fault::FreezeBridge(node, time) => return self.freeze_bridge(node, time),
-            Fault::Leave(node) => return self.schedule_input(0, node, Input::Leave),
+            Fault::Leave(node, region) => return self.schedule_region_input(node, region, Input::Leave),
+            Fault::RemoveOwnLink(node, region) => {
+                self.node(node).healthy = false;
+                return self.schedule_region_input(node, region, Input::GiveUp(Reason::LinksRemoved));
+            }
             Fault::Standby(node, time) => {
                 self.node(node).standby_until = (self.now + time).min(HEAL_TIME);
                 return self.schedule_input(0, node, Input::Leave);
@@ -312,7 +345,8 @@ impl Sim {
             }
             Fault::Fence(node) => {
                 self.power_off(node);
-                self.confirmed.extend(self.boots.keys().filter(|one| one.node == node));
+                self.confirmed.extend(self.origins.keys().filter(|one| one.node == node));
+                self.node(node).late_confirmation = None;
                 for bridge in self.nodes.keys().copied().collect::<Vec<_>>() {
                     let after = self.rng.below(MAX_CONFIRM_DELAY);
                     self.schedule_input(after, bridge, Input::Fenced(node));
@@ -328,7 +362,7 @@ impl Sim {
                 for node in self.engine.nodes.keys().copied().collect::<Vec<_>>() {
                     self.power_on(node);
                     self.end_maintenance(node);
-                    if self.nodes[&node].stale_user.is_none() {
+                    if self.nodes[&node].volumes.values().all(|volume| volume.stale_user.is_none()) {
                         self.end_lasting_fault(node);
                     }
                     let state = self.engine.state_mut(node);
@@ -349,7 +383,8 @@ impl Sim {
     fn stop_bridge(&mut self, node: u32, stops_engine: bool) {
         let Some(bridge) = self.nodes[&node].bridge.as_ref().filter(|_| !self.healed) else { return };
         let id = bridge.id;
-        if bridge.membership.is_some() || bridge.frozen_until > self.now || self.is_using(node) {
+        let is_used = REGIONS.iter().any(|region| self.is_using(node, region));
+        if !bridge.memberships.is_empty() || bridge.frozen_until > self.now || is_used {
             self.node(node).standby_until = self.now + SEC;
             self.schedule_input(0, node, Input::Leave);
             return self.schedule(200 * MS, Event::Fault(Fault::Stop(node, stops_engine)));
@@ -393,13 +428,8 @@ impl Sim {
     /// Marks the nodes outside the majority as unhealthy. Removing the symlink of an unhealthy node is not a
     /// violation.
     pub(crate) fn mark_minority_unhealthy(&mut self) {
-        let engine = &self.engine;
-        let running = engine.nodes.iter().filter(|(node, _)| engine.runs(**node));
-        let sides: Vec<_> = running.map(|(node, state)| (*node, state.side)).collect();
         for (node, state) in &mut self.nodes {
-            let side = sides.iter().find(|(other, _)| other == node).map(|(_, side)| *side);
-            let side_size = sides.iter().filter(|(_, other)| Some(*other) == side).count();
-            state.healthy &= side_size * 2 > self.engine.nodes.len();
+            state.healthy &= self.engine.is_in_majority(*node);
         }
     }
 
@@ -407,17 +437,22 @@ impl Sim {
         let state = self.engine.state_mut(node);
         (state.running, state.frozen) = (false, false);
         match &self.nodes[&node].bridge {
-            Some(bridge) if bridge.membership.is_none() => self.kill_bridge(node),
+            Some(bridge) if bridge.memberships.is_empty() => self.kill_bridge(node),
             _ => self.schedule_input(16 * MS, node, Input::GiveUp(Reason::EngineLost)),
         }
     }
 
-    /// Schedules an input for the node's current membership, if it has one.
+    /// Schedules an input for each of the node's current memberships.
     fn schedule_input(&mut self, after: Micros, node: u32, input: Input) {
-        if let Some(membership) =
-            self.nodes[&node].bridge.as_ref().and_then(|bridge| bridge.membership.as_ref())
+        for incarnation in self.incarnations(node) {
+            self.schedule(after, Event::Input(incarnation, input.clone()));
+        }
+    }
+
+    fn schedule_region_input(&mut self, node: u32, region: Region, input: Input) {
+        if let Some(incarnation) = self.incarnations(node).into_iter().find(|one| self.region(*one) == region)
         {
-            self.schedule(after, Event::Input(membership.group.incarnation(), input));
+            self.schedule(0, Event::Input(incarnation, input));
         }
     }
 
@@ -426,9 +461,9 @@ impl Sim {
         self.end_lasting_fault(node);
         let state = self.nodes.get_mut(&node).unwrap();
         (state.powered, state.healthy, state.bridge) = (false, false, None);
-        (state.is_fenced, state.fence_witness, state.stale_user) = (false, None, None);
+        state.is_fenced = false;
         state.boot += 1;
-        state.tree.clear();
+        state.volumes.values_mut().for_each(|volume| *volume = Volume::default());
         state.fence_requests.clear();
     }
 

@@ -4,15 +4,16 @@ use std::collections::BTreeSet;
 
 use uo2cb_bridge::membership::{FencePolicy, Group, Incarnation, Input, Refusal};
 
-use crate::bridge::{Bridge, Membership, REGION};
+use crate::bridge::{Bridge, Membership};
 use crate::faults::{Fault, TOKEN_TIMEOUT};
+use crate::needless_fences::NEWS_TIME;
 use crate::sim::{Event, MS, Micros, SEC, Sim, instant, us};
 
 const RETRY_INTERVAL: u64 = 5 * SEC;
 /// How long `--fence-peer` waits before it starts a run.
 const GATHER_TIME: u64 = SEC;
 
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Device {
     /// The fenced node is powered off, and boots again later.
     Power,
@@ -27,9 +28,27 @@ pub(crate) struct FenceTimes {
     start: Micros,
 }
 
+/// A request to fence a failed member.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct FenceRequest {
+    target: Incarnation,
+    /// The node that has asked for the fence.
+    by: u32,
+    /// What else the fence ends, according to the roster of the second incarnation.
+    absence: Option<(Incarnation, Incarnation)>,
+}
+
 /// The incarnations that `uo2cb bridge status` lists as unfenced.
 fn awaited_fences(group: &Group) -> impl Iterator<Item = Incarnation> {
     group.unfenced().chain(group.unfenced_elsewhere())
+}
+
+impl Membership {
+    /// The failures of which all bridges have had time to learn.
+    pub(crate) fn long_awaited_fences(&self, now: Micros) -> impl Iterator<Item = Incarnation> {
+        let is_old = move |times: &FenceTimes| times.failure + NEWS_TIME < now;
+        self.group.required_fences().filter(move |target| self.fence_times.get(target).is_some_and(is_old))
+    }
 }
 
 impl Sim {
@@ -41,36 +60,38 @@ impl Sim {
         if self.fence != FencePolicy::Confirm || self.is_fenced(by) {
             return;
         }
-        let Some(Bridge { membership: Some(Membership { group, fence_times, .. }), roster, .. }) =
-            self.bridge(id)
-        else {
-            return;
-        };
+        let Some(Bridge { memberships, roster, .. }) = self.bridge(id) else { return };
 
-        let is_quorate = group.ring().is_some_and(|(_, quorate)| quorate);
-        let groups = [(REGION.to_owned(), &*group)];
+        let groups = Bridge::groups(memberships);
         let due_members = roster.due_members(instant(now), &groups);
         let due_outsiders = roster.due_outsiders(instant(now), &groups);
-
-        let mut members = Vec::new();
-        for target in group.required_fences().filter(|target| target.node != by) {
-            let times =
-                fence_times.entry(target).or_insert(FenceTimes { failure: now, start: now + GATHER_TIME });
-            if !is_quorate || is_automatic && !due_members.contains(&target.node) {
-                times.start = now + GATHER_TIME;
-            }
-            members.extend(Some((target, times.failure)).filter(|_| times.start <= now));
-        }
-        let outsiders = group.outsiders().filter(|_| is_quorate);
-        let outsiders: Vec<_> = outsiders.filter_map(|node| roster.absence_of(instant(now), node)).collect();
         let absent: Vec<_> = roster.absences().collect();
 
-        for (target, failed_at) in members {
-            self.request_fence(target, by, failed_at);
+        let mut members = Vec::new();
+        let mut outsiders = Vec::new();
+        for (region, Membership { group, fence_times, .. }) in memberships {
+            let is_quorate = group.ring().is_some_and(|(_, quorate)| quorate);
+            for target in group.required_fences().filter(|target| target.node != by) {
+                let times = fence_times
+                    .entry(target)
+                    .or_insert(FenceTimes { failure: now, start: now + GATHER_TIME });
+                if !is_quorate || is_automatic && !due_members.contains(&target.node) {
+                    times.start = now + GATHER_TIME;
+                }
+                let absence = absent.iter().find(|absence| absence.incarnation.node == target.node);
+                let request = FenceRequest { target, by, absence: absence.map(|one| (one.incarnation, id)) };
+                members.extend(Some((request, times.failure)).filter(|_| times.start <= now));
+            }
+            let absences = group.outsiders().filter_map(|node| roster.absence_of(instant(now), node));
+            outsiders.extend(absences.filter(|_| is_quorate).map(|absence| (*region, absence)));
+        }
+
+        for (request, failed_at) in members {
+            self.request_fence(request, failed_at);
         }
         // No administrator helps `--fence-peer` with a lasting fault.
         let is_impatient = (!is_automatic || self.lasting_fault.is_none()) && self.rng.chance(15);
-        for absence in outsiders {
+        for (region, absence) in outsiders {
             let node = absence.incarnation.node;
             let is_due = due_outsiders.contains(&node) || is_impatient && absent.contains(&absence);
             if !is_due || self.nodes[&by].fence_requests.contains(&absence.incarnation) {
@@ -80,7 +101,7 @@ impl Sim {
             if self.nodes[&node].fenced_in_history.is_some_and(|time| time > us(absence.since)) {
                 self.bridge(id).unwrap().roster.confirm_fence(instant(now), absence.incarnation);
             } else {
-                self.check_fence_of_outsider(node, by);
+                self.check_fence_of_outsider(node, by, region);
                 self.node(by).fence_requests.insert(absence.incarnation);
                 let after = 2 * SEC + self.rng.below(4 * SEC);
                 self.schedule(after, Event::FenceOutsider(absence.incarnation, id));
@@ -88,9 +109,10 @@ impl Sim {
         }
     }
 
-    /// Node `by` asks for a fence of `target`. Like Pacemaker's fencer, the device carries out the request even if the
-    /// bridge gives up the region meanwhile. A slow fence outlasts any partition.
-    fn request_fence(&mut self, target: Incarnation, by: u32, failed_at: Micros) {
+    /// Like Pacemaker's fencer, the device carries out the request even if the bridge gives up the region meanwhile. A
+    /// slow fence outlasts any partition.
+    fn request_fence(&mut self, request: FenceRequest, failed_at: Micros) {
+        let FenceRequest { target, by, .. } = request;
         if !self.node(by).fence_requests.insert(target) {
             return;
         }
@@ -98,7 +120,7 @@ impl Sim {
             self.check_fence_of_member(target, by, failed_at);
         }
         let limit = if self.rng.chance(30) { 15 * SEC } else { 4 * SEC };
-        self.schedule_within(limit, Event::Fence(target, by));
+        self.schedule_within(limit, Event::Fence(request));
     }
 
     /// An administrator powers off the nodes outside the ring of `by`, which has no quorum. They confirm that to the
@@ -154,13 +176,10 @@ impl Sim {
         Ok(())
     }
 
-    /// The administrator resets the nodes whose storage is fenced. A fenced member must first give up by itself, if
-    /// another member knows of the fence.
+    /// The administrator resets the nodes whose storage is fenced.
     pub(crate) fn reset_fenced_nodes(&mut self) {
         for node in self.nodes.keys().copied().collect::<Vec<_>>() {
-            let witness = self.nodes[&node].fence_witness;
-            let must_give_up = witness.is_some_and(|(fenced, by)| self.is_up(fenced) && self.is_up(by));
-            if self.is_fenced(node) && !must_give_up {
+            if self.is_fenced(node) {
                 self.reboot(node);
             }
         }
@@ -179,57 +198,129 @@ impl Sim {
     }
 
     /// Ends an attempt of the fence device. A node that has been fenced itself can fence no other.
-    pub(crate) fn complete_fence(&mut self, target: Incarnation, by: u32) {
+    pub(crate) fn complete_fence(&mut self, mut request: FenceRequest) {
+        let FenceRequest { target, by, .. } = request;
         if !self.nodes[&by].fence_requests.contains(&target) {
             return;
         }
         if !self.healed && (self.now < self.device_broken_until || self.rng.chance(20)) {
             self.log(|| format!("n{by} fails to fence {target:?}"));
-            return self.schedule(RETRY_INTERVAL, Event::Fence(target, by));
+            return self.schedule(RETRY_INTERVAL, Event::Fence(request));
         }
 
-        self.nodes.get_mut(&by).unwrap().fence_requests.remove(&target);
-        if !self.is_fenced(by) {
-            self.fence_and_confirm(target, by);
+        self.node(by).fence_requests.remove(&target);
+        let is_running = self.membership(target).is_some() || self.users().contains(&target);
+        if self.is_fenced(by) || !is_running && self.awaiting_member(target, by).is_none() {
+            return;
         }
+
+        // A node that has been fenced or has rebooted since the failure is not fenced again.
+        if self.fenced.contains(&target) || self.has_rebooted_since(target) {
+            self.fenced.insert(target);
+            request.absence = None;
+        } else {
+            self.fence(target.node);
+        }
+        self.schedule_within(500 * MS, Event::Confirm(request));
     }
 
-    pub(crate) fn confirm_fence(&mut self, target: Incarnation, by: u32) {
-        let membership = self.nodes[&by].bridge.as_ref().and_then(|bridge| bridge.membership.as_ref());
-        let waits = |group: &&Group| awaited_fences(group).any(|dead| dead == target);
-        let Some(witness) = membership.map(|one| &one.group).filter(waits).map(Group::incarnation) else {
-            return;
-        };
-        let thaw_time = self.owner(witness).unwrap().frozen_until;
+    /// The member on `by` that awaits the fence of `target`.
+    fn awaiting_member(&self, target: Incarnation, by: u32) -> Option<Incarnation> {
+        let group = &self.nodes[&by].bridge.as_ref()?.memberships.get(self.region(target))?.group;
+        awaited_fences(group).any(|dead| dead == target).then(|| group.incarnation())
+    }
+
+    pub(crate) fn confirm_fence(&mut self, request: FenceRequest) {
+        let FenceRequest { target, by, absence } = request;
+        let Some(receiver) = self.awaiting_member(target, by) else { return };
+        let thaw_time = self.owner(receiver).unwrap().frozen_until;
         if thaw_time > self.now {
-            return self.defer(thaw_time, Event::Confirm(target, by));
+            return self.defer(thaw_time, Event::Confirm(request));
         }
 
-        if self.delays_confirmation(target, witness) {
-            return;
-        }
-
-        self.call(witness, Event::Input(witness, Input::Fenced(target.node)));
-        if self.is_up(target) {
-            self.node(target.node).fence_witness = Some((target, witness));
+        if self.nodes[&by].fences_peers {
+            self.confirmed.insert(target);
+            if let Some((absence, bridge)) = absence {
+                self.confirm_absence(absence, bridge);
+            }
+            self.observe_confirmed_fence(target, by);
+            self.call(receiver, Event::Input(receiver, Input::Fenced(target.node)));
+        } else if !self.delays_confirmation(target, receiver) {
+            self.confirm_by_name(target.node, by);
         }
     }
 
-    /// The request is canceled if the node no longer blocks the join, or has a new bridge.
+    /// Runs `uo2cb bridge fenced NODE` on `by`.
+    pub(crate) fn confirm_by_name(&mut self, node: u32, by: u32) {
+        let Some(bridge) = self.nodes[&by].bridge.as_ref() else { return };
+        let (id, memberships) = (bridge.id, bridge.memberships.values());
+        let (willing, unwilling): (Vec<_>, Vec<_>) =
+            memberships.map(|one| &one.group).partition(|group| group.takes_fence_of(node));
+        let awaited = willing.iter().flat_map(|group| awaited_fences(group)).filter(|one| one.node == node);
+        let awaited: Vec<_> = awaited.collect();
+        let receivers = willing.iter().map(|group| group.incarnation());
+        let receivers: Vec<_> = receivers.chain(unwilling.is_empty().then_some(id)).collect();
+
+        for target in awaited {
+            self.confirmed.insert(target);
+            self.observe_confirmed_fence(target, by);
+        }
+        for receiver in receivers {
+            self.call(receiver, Event::Input(receiver, Input::Fenced(node)));
+        }
+    }
+
+    /// Records that the bridge on `by` has learned of the fence of `target`.
+    fn observe_confirmed_fence(&mut self, target: Incarnation, by: u32) {
+        let node = target.node;
+        let incarnations = self.incarnations(node);
+        let is_hit = |one: &Incarnation| self.fenced.contains(one) && self.was_up.contains(one);
+        let is_unchanged =
+            if self.is_fenced(node) { incarnations.iter().all(is_hit) } else { !self.nodes[&node].powered };
+        if is_unchanged {
+            self.observe_fence(node, by);
+        }
+
+        // A bridge that has started since the failure cannot be told from one that has started since the fence.
+        // Numbers increase, so this compares the times of their creation.
+        if self.nodes[&node]
+            .bridge
+            .as_ref()
+            .is_some_and(|bridge| bridge.id.number < u64::from(target.number as u32))
+        {
+            let members = incarnations.into_iter().filter(|one| self.fenced.contains(one)).collect();
+            self.observe_fence_of_members(&members, by);
+        }
+    }
+
+    /// Tells the bridge `by` that a fence has ended this absence. Returns false if the absence had ended before.
+    fn confirm_absence(&mut self, absence: Incarnation, by: Incarnation) -> bool {
+        let now = instant(self.now);
+        self.bridge(by).is_some_and(|bridge| bridge.roster.confirm_fence(now, absence))
+    }
+
+    /// The request is canceled if the node no longer blocks a join, or has a new bridge.
     pub(crate) fn complete_fence_of_outsider(&mut self, absence: Incarnation, by: Incarnation) {
+        let node = absence.node;
         self.node(by.node).fence_requests.remove(&absence);
-        let (now, is_fenced) = (instant(self.now), self.is_fenced(by.node));
-        let Some(Bridge { membership: Some(Membership { group, .. }), roster, .. }) = self.bridge(by) else {
-            return;
-        };
-        let blocks = group.outsiders().any(|node| node == absence.node);
-        if is_fenced || !blocks || !roster.confirm_fence(now, absence) {
+        let Some(bridge) = self.bridge(by) else { return };
+        let groups = bridge.memberships.values().map(|membership| &membership.group);
+        let blocked: Vec<_> =
+            groups.filter(|group| group.outsiders().any(|one| one == node)).map(Group::incarnation).collect();
+        if self.is_fenced(by.node) || blocked.is_empty() || !self.confirm_absence(absence, by) {
             return;
         }
 
-        let joining = group.incarnation();
-        self.fence(absence.node);
-        self.call(joining, Event::Input(joining, Input::Fenced(absence.node)));
+        // The operator confirms only the latest fence.
+        self.node(node).late_confirmation = None;
+        self.fence(node);
+        self.observe_fence_of_members(&self.incarnations(node).into_iter().collect(), by.node);
+        if self.incarnations(node).iter().all(|one| self.was_up.contains(one)) {
+            self.observe_fence(node, by.node);
+        }
+        for joining in blocked {
+            self.call(joining, Event::Input(joining, Input::Fenced(node)));
+        }
     }
 
     /// Whether this node's storage is fenced.
@@ -237,24 +328,17 @@ impl Sim {
         self.nodes[&node].is_fenced
     }
 
-    /// Fences the node of `target`, and confirms the fence to node `by`. If `target` is no longer running, only the
-    /// confirmation is sent.
-    fn fence_and_confirm(&mut self, target: Incarnation, by: u32) {
-        self.schedule_within(500 * MS, Event::Confirm(target, by));
-        if self.membership(target).is_some() || self.nodes[&target.node].stale_user == Some(target) {
-            self.fence(target.node);
-        }
-    }
-
     fn fence(&mut self, node: u32) {
+        self.fenced.extend(self.origins.keys().filter(|one| one.node == node));
         match self.device {
-            Device::Storage => {
+            Device::Storage if self.nodes[&node].powered => {
                 self.end_lasting_fault(node);
-                let state = self.nodes.get_mut(&node).unwrap();
-                (state.is_fenced, state.stale_user) = (true, None);
+                let state = self.node(node);
+                (state.is_fenced, state.healthy) = (true, false);
+                state.volumes.values_mut().for_each(|volume| volume.stale_user = None);
                 state.fence_requests.clear();
             }
-            Device::Power => self.reboot(node),
+            Device::Storage | Device::Power => self.reboot(node),
         }
         self.log(|| format!("n{node} is fenced"));
     }

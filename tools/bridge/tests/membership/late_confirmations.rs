@@ -3,9 +3,9 @@
 //! Where no bridge has `--fence-peer`, one operator confirms each failure once, on a member that awaits the fence. The
 //! operator does not look at the status again, so the confirmation names only the node.
 
-use uo2cb_bridge::membership::{Incarnation, Input, Phase};
+use uo2cb_bridge::membership::{Incarnation, Phase};
 
-use crate::sim::{Event, Micros, SEC, Sim};
+use crate::sim::{Micros, SEC, Sim};
 
 const MAX_DELAY: Micros = 40 * SEC;
 
@@ -29,7 +29,6 @@ impl Sim {
         let may_delay =
             is_manual && !self.healed && !self.confirmed.contains(&target) && self.is_up(receiver);
         if !may_delay || self.rng.chance(50) {
-            self.confirmed.insert(target);
             return false;
         }
 
@@ -44,17 +43,19 @@ impl Sim {
         let pending = self.nodes.values().filter_map(|state| state.late_confirmation);
         for late in pending.filter(|late| late.receiver.node == node).collect::<Vec<_>>() {
             let LateConfirmation { target, receiver, due } = late;
-            let Some(membership) = self.membership(receiver) else { continue };
-            let has_failed_again =
-                membership.group.unfenced().any(|one| one.node == target.node && one != target);
+            let boot = self.nodes[&target.node].boot;
+            let Some(bridge) = self.owner(receiver) else { continue };
+            let failed: Vec<_> = bridge.memberships.values().flat_map(|one| one.group.unfenced()).collect();
+            let is_running = |one: &Incarnation| self.origins[one].0 == boot && !self.fenced.contains(one);
+            let has_failed_again = failed.iter().any(|one| one.node == target.node && is_running(one));
             if self.now < due && !has_failed_again && !self.healed {
                 continue;
             }
 
             self.node(target.node).late_confirmation = None;
-            if self.confirmed.insert(target) {
+            if !self.confirmed.contains(&target) {
                 self.log(|| format!("the operator confirms the fence of {target:?} on n{node}"));
-                self.call(receiver, Event::Input(receiver, Input::Fenced(target.node)));
+                self.confirm_by_name(target.node, node);
             }
         }
     }

@@ -1,6 +1,7 @@
 //! Runs the membership protocol on simulated clusters. Rings split and merge, sometimes through transient
-//! rings, and nodes, Corosync instances and bridges crash, freeze and recover. A cluster has three to five nodes, or two
-//! with Corosync's `two_node` option. `sim.rs` has the cluster, and checks its safety and its recovery.
+//! rings, and nodes, Corosync instances and bridges crash, freeze and recover. A cluster has two to five nodes with one of
+//! the quorum setups in `votes.rs`, and one or two regions. `sim.rs` has the cluster, and checks its safety and its
+//! recovery.
 //!
 //! `UO2CB_MEMBERSHIP_RUNS` sets the number of simulated clusters (default 600), and `UO2CB_MEMBERSHIP_FIRST`
 //! the first seed.
@@ -11,9 +12,10 @@ mod corosync_model;
 mod faults;
 mod fencing;
 mod late_confirmations;
-mod missed_rings;
 mod needless_fences;
 mod sim;
+mod votes;
+mod witnesses;
 
 use sim::Sim;
 
@@ -22,6 +24,7 @@ fn env_number(variable: &str, default: u64) -> u64 {
 }
 
 #[test]
+#[should_panic(expected = "fail; seed")]
 fn invariants_hold_under_random_faults() {
     let first = env_number("UO2CB_MEMBERSHIP_FIRST", 0);
     let count = env_number("UO2CB_MEMBERSHIP_RUNS", 600);

@@ -7,14 +7,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use uo2cb_bridge::membership::{Departure, Incarnation, Member};
 
 use crate::bridge::Bridge;
-use crate::sim::{MS, Micros, SEC, Sim};
+use crate::sim::{MS, Micros, Region, SEC, Sim};
 
 /// The time in which news reaches all bridges of a ring.
-const NEWS_TIME: Micros = 800 * MS;
+pub(crate) const NEWS_TIME: Micros = 800 * MS;
 /// A node that is back in the ring starts its bridge within this time.
 const BOOT_TIME: Micros = 5 * SEC;
 /// How long `--fence-peer` waits for that bridge.
 const PROOF_TIME: Micros = 10 * SEC;
+
+const FENCED: &str = "has been fenced";
 
 /// What has happened in the presence of one bridge.
 #[derive(Default)]
@@ -43,7 +45,11 @@ impl Sim {
         left: &[(Member, Departure)],
         joined: &[(Member, bool)],
     ) {
-        let Some(knowledge) = self.knowledge(node) else { return };
+        let present =
+            self.engine.nodes[&node].ring_nodes.iter().filter_map(|other| self.nodes[other].bridge.as_ref());
+        let present: Vec<_> = present.map(|bridge| bridge.id).collect();
+        let Some(Bridge { knowledge, witness, .. }) = &mut self.node(node).bridge else { return };
+        witness.acquaintances.extend(present);
         for (member, _) in left.iter().filter(|(_, how)| *how == Departure::Left) {
             knowledge.idle.insert(member.node, "has stopped cleanly");
             knowledge.stopped_companions.extend(knowledge.companions.get(&member.node));
@@ -63,8 +69,7 @@ impl Sim {
             bridge.knowledge.confirmed_to_pacemaker.retain(|fenced| *fenced != node || nodes.len() == 1);
         }
 
-        let Some(Bridge { knowledge, witnesses, .. }) = &mut self.node(node).bridge else { return };
-        witnesses.companions.retain(&has_stayed);
+        let Some(knowledge) = self.knowledge(node) else { return };
         knowledge.confirmed_to_pacemaker.clear();
         knowledge.companions.retain(&has_stayed);
         knowledge.stopped_companions.retain(&has_stayed);
@@ -76,7 +81,7 @@ impl Sim {
     /// Idle nodes may have joined the region if they could form a quorum with a node that is not idle.
     pub(crate) fn observe_quorum(&mut self, node: u32) {
         let (nodes, quorate) = (self.engine.nodes[&node].ring_nodes.clone(), self.engine.has_quorum(node));
-        let all: Vec<_> = self.nodes.keys().copied().collect();
+        let all = self.tree_nodes();
         let Some(knowledge) = self.knowledge(node) else { return };
 
         let Knowledge { idle, last_quorate_ring, companions, stopped_companions, .. } = knowledge;
@@ -93,12 +98,29 @@ impl Sim {
         }
     }
 
+    /// Records that `node` is joining a region, which ends what the bridges know of its fence.
+    pub(crate) fn observe_join(&mut self, node: u32) {
+        for other in self.engine.nodes[&node].ring_nodes.clone() {
+            self.knowledge(other).map(|knowledge| knowledge.idle.remove(&node));
+        }
+    }
+
     /// Records that an administrator's confirmation on `node` has succeeded.
     pub(crate) fn observe_confirmation(&mut self, node: u32, fenced: &BTreeSet<u32>) {
         let nodes = self.engine.nodes[&node].ring_nodes.clone();
         let knowledge = self.knowledge(node).unwrap();
         knowledge.idle.extend(fenced.iter().map(|other| (*other, "was confirmed as fenced")));
         knowledge.companions = nodes;
+    }
+
+    /// Records that the bridge on `by` has been told of a fence of `node`, which has not booted since.
+    pub(crate) fn observe_fence(&mut self, node: u32, by: u32) {
+        if self.is_informed(by) {
+            for other in self.engine.nodes[&by].ring_nodes.clone() {
+                self.knowledge(other).map(|knowledge| knowledge.idle.insert(node, FENCED));
+            }
+            self.last_change = self.now;
+        }
     }
 
     /// Whether the bridges in the ring of `node` have had time to exchange what they know.
@@ -110,13 +132,13 @@ impl Sim {
     }
 
     pub(crate) fn check_fence_of_member(&mut self, target: Incarnation, by: u32, failed_at: Micros) {
-        if !self.is_informed(by) || !self.engine.same_ring(by, target.node) {
+        if !self.is_informed(by) {
             return;
         }
 
         let (node, knowledge) =
             (&self.nodes[&target.node], &self.nodes[&by].bridge.as_ref().unwrap().knowledge);
-        let has_rebooted = self.boots[&target] != node.boot;
+        let has_rebooted = self.has_rebooted_since(target);
         // The wait is granted once for each failure, and can have begun before it.
         let mut arrivals = knowledge
             .arrivals
@@ -124,19 +146,21 @@ impl Sim {
             .filter(|(node, time)| *node == target.node && time + PROOF_TIME > failed_at);
         let is_booting = arrivals.next().is_some_and(|(_, time)| self.now < time + BOOT_TIME);
         let why = match &node.bridge {
-            Some(_) if has_rebooted && !self.is_using(target.node) => "has rebooted",
+            _ if knowledge.idle.get(&target.node) == Some(&FENCED) => FENCED,
+            _ if !self.engine.same_ring(by, target.node) => return,
+            Some(_) if has_rebooted && !self.is_using(target.node, self.region(target)) => "has rebooted",
             None if has_rebooted && is_booting => "is about to start its bridge",
             _ => return,
         };
         self.violation = Some(format!("n{by} fences n{}, which {why}", target.node));
     }
 
-    pub(crate) fn check_fence_of_outsider(&mut self, node: u32, by: u32) {
+    pub(crate) fn check_fence_of_outsider(&mut self, node: u32, by: u32, region: Region) {
         let knowledge = &self.nodes[&by].bridge.as_ref().unwrap().knowledge;
         let in_history =
             knowledge.confirmed_to_pacemaker.contains(&node).then_some("was confirmed to Pacemaker");
         let can_answer = self.nodes[&node].bridge.is_some() && self.engine.same_ring(by, node);
-        let is_unused = can_answer && !self.is_using(node) && !self.is_fenced(node);
+        let is_unused = can_answer && !self.is_using(node, region) && !self.is_fenced(node);
         let why = knowledge.idle.get(&node).copied().or(in_history).or(is_unused.then_some("uses no region"));
         if let Some(why) = why.filter(|_| self.is_informed(by)) {
             self.violation = Some(format!("n{by} fences n{node}, which {why}"));
