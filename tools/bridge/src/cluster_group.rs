@@ -14,7 +14,7 @@ use super::corosync::{Connection, Corosync, CorosyncEvent, GroupConnection, Node
 use super::local_node_client::{BridgedNode, Usage};
 use super::loop_events::{BridgeEvent, Reporter, now};
 use super::pending_leave::PendingLeave;
-use super::region::ManagedRegion;
+use super::region::{ManagedRegion, groups};
 use crate::membership::{Boot, LocalState, Member, Roster};
 
 /// The turns of `--fence-peer` are decided in this group too.
@@ -87,7 +87,7 @@ impl ClusterGroup {
         }
     }
 
-    /// Tells each region which of its failed members have rebooted, and which nodes block its first join.
+    /// Tells each region which of its failed members need no fence any more, and what blocks its join.
     pub(super) fn poll(
         &mut self,
         regions: &mut BTreeMap<String, ManagedRegion>,
@@ -99,10 +99,12 @@ impl ClusterGroup {
             let name = display_name(&region.name).to_string();
             let Some(membership) = region.membership() else { continue };
             is_first_join |= membership.group.first_join().is_some();
-            if let Some(input) = self.roster.advise(&name, &membership.group) {
+            for input in self.roster.advise(&name, &membership.group) {
                 region.handle(Some(input), nodes, reporter);
             }
         }
+
+        self.roster.observe(&groups(regions));
 
         let is_member = |listed: &str| {
             regions.values().any(|region| region.membership().is_some() && name_matches(listed, &region.name))

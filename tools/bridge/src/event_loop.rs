@@ -280,12 +280,12 @@ impl Bridge {
 
         for event in Corosync::take_events() {
             self.on_corosync_event(event);
-            self.forward_quorum();
+            self.forward_roster_inputs();
         }
     }
 
-    /// Tells the regions of each ring that the roster has checked.
-    fn forward_quorum(&mut self) {
+    /// Tells the regions of each ring that the roster has checked, and of each witness that it has heard.
+    fn forward_roster_inputs(&mut self) {
         while let Some(input) = self.cluster.roster.poll_group_input() {
             if let Input::Quorum(ring, quorate) = input {
                 self.quorum = Some((ring, quorate));
@@ -422,7 +422,7 @@ impl Bridge {
     fn on_corosync_event(&mut self, event: CorosyncEvent) {
         let (handle, input) = match event {
             CorosyncEvent::Quorum(report) => {
-                return self.cluster.roster.on_quorum_report(now(), &report, self.nodes.count);
+                return self.cluster.roster.on_quorum_report(now(), &report);
             }
             CorosyncEvent::Ring(handle, ring, nodes) => {
                 if nodes.len() == 1 || nodes.iter().any(|node| self.nodes.name(*node).is_none()) {

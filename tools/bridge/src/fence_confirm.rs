@@ -126,12 +126,14 @@ impl FenceConfirmation {
             }
         }
 
-        if let Some(node) = listed.filter(|_| self.only_region.is_none() && !has_rejoined) {
-            // A bridge outside all regions must not seem to have answered the members that wait for this fence.
+        let whole_node = listed.filter(|_| self.only_region.is_none());
+        was_awaited |= whole_node.is_some_and(|node| roster.awaits_fence_of(node));
+        if let Some(node) = whole_node.filter(|_| was_awaited || !has_rejoined) {
+            // A bridge outside all regions must not seem to have answered members of whose wait it knows nothing.
             let is_absent =
                 roster.is_idle(node) || roster.absences().any(|absence| absence.incarnation.node == node);
             submitted |= is_absent && !roster.is_any_region_used();
-            if submitted {
+            if submitted || was_awaited {
                 roster.handle(now(), &Input::Fenced(node));
             }
         }

@@ -113,7 +113,7 @@ Examples:
         /// Name of the fenced node, or a comma-separated list
         #[arg(value_name = "NODES", value_delimiter = ',', required = true, num_args = 1)]
         nodes: Vec<String>,
-        /// Confirm for this region only [default: all regions that this node has joined or is joining]
+        /// Confirm for this region only [default: all regions, on all nodes]
         #[arg(long, value_name = "REGION", value_parser = region_name, add = ArgValueCompleter::new(common_args::regions))]
         region: Option<String>,
     },

@@ -2,8 +2,9 @@
 //!
 //! Such a node can use a region again only by joining it in a quorate ring. This bridge sees that, unless it misses the
 //! ring. Even then, a first join in that ring would need this bridge's answer or its fence. So the node can only join a
-//! region whose member was already running outside this bridge's ring. The idle nodes are forgotten if such a member
-//! may exist, or if another bridge has seen the missed ring.
+//! region whose member was already running outside this bridge's ring. After a loss of quorum, the idle nodes are
+//! forgotten if such a member may exist, or if another bridge has seen the missed ring. A bridge that may have missed a
+//! ring without noticing always forgets them.
 
 use std::collections::BTreeSet;
 

@@ -38,7 +38,7 @@ pub struct View {
 /// The state of a link on the node that sends the view.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ReportedLink {
-    /// The node is alive, and the link is being created.
+    /// The node is alive, and the link is being created. A sender that vouches for nobody reports its own link so too.
     Asked,
     /// The node is alive, the link exists, and every consumer on the sender's node has been notified.
     Up,

@@ -23,7 +23,7 @@
 //! 4. **Fail.** If a member disappears in any other way, the others mark its incarnation as dead and report
 //!    it in their views. They remove its link when it counts as fenced: its fence is confirmed, the
 //!    [`FencePolicy::Wait`] time has passed, a member that is up has no link for it, or the [`Roster`] proves that its
-//!    node has rebooted.
+//!    node has been fenced or has rebooted.
 //!
 //! Each input first updates the group's state (`group/inputs.rs`). Then the same decisions run in a fixed
 //! order, whatever the input was (`group/decisions.rs`).
@@ -46,8 +46,13 @@
 //! - **Giving up is not a clean leave.** The local users of the region are notified that the node is down,
 //!   but they may still be writing. The other nodes therefore treat the node as dead.
 //! - **A node without quorum never declares other nodes dead.** It gives up the region instead. So does a node
-//!   that has missed a quorate ring (`ring_history.rs`). A group learns of a ring's quorum only from the [`Roster`],
-//!   after that check, so such a node never acts on its outdated links.
+//!   that a peer's bridge has seen fail or has fenced (`witness.rs`). A group learns of a ring's quorum only from the
+//!   [`Roster`], after the arriving bridges have been heard, so such a node never acts on its outdated links.
+//! - **A member that may have missed a quorate ring stays up, but vouches for nobody** (`ring_history.rs`). It may have
+//!   been fenced in that ring, and other nodes may have joined. So its views do not show it as up, until it has all the
+//!   links of a member that is.
+//! - **A node joins no region while any bridge awaits its fence.** A confirmation names only the node, and could
+//!   otherwise reach a later failure in another region.
 //! - **A joining node links itself last**, after all other members have linked it and no fence is
 //!   outstanding. If no other member is up, the joining node cannot know whether a node outside the ring is
 //!   still up. With [`FencePolicy::Wait`], it waits long enough for that node to give up. With [`FencePolicy::Confirm`],
@@ -63,15 +68,19 @@ mod ring_history;
 mod roster;
 #[cfg(test)]
 mod tests;
+mod witness;
 
 use std::collections::BTreeSet;
 use std::fmt;
 use std::time::Duration;
 
+use serde::{Deserialize, Serialize};
+
 pub use boot::Boot;
 pub use group::{Group, Phase};
 pub use message::{Message, ReportedLink, View};
 pub use roster::{Absence, LocalState, Refusal, Report, Roster};
+pub(crate) use witness::before;
 
 /// The id of a Corosync ring. Rings with the same id have the same members.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
@@ -107,7 +116,7 @@ pub struct Member {
 /// One period of a node's membership. It begins when the node joins, and ends when the node leaves, gives up
 /// the region or dies. A pid cannot identify an incarnation, because in containers every incarnation may have
 /// the same pid.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
 pub struct Incarnation {
     /// The node id in the cluster engine.
     pub node: u32,
@@ -161,6 +170,17 @@ pub enum Departure {
     NodeDown,
 }
 
+/// The other bridges' answer to a join.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Admission {
+    /// Some bridge has not answered yet.
+    Pending,
+    /// The bridge on this node awaits a fence of the joining node.
+    Refused(u32),
+    /// All bridges know the new incarnation, and none awaits a fence of its node.
+    Granted,
+}
+
 /// An input from the driver.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[allow(missing_docs, reason = "most fields say by their names what they are")]
@@ -184,12 +204,22 @@ pub enum Input {
     Quorum(Ring, bool),
     /// The other nodes may have formed a quorate ring without this one. Precedes the `Quorum` of the current ring.
     MissedRing,
+    /// This node has been in a ring without quorum, however briefly. Precedes the `Quorum` of the current ring.
+    LostQuorum,
+    /// The bridge on this node has seen the incarnation, a local one, fail.
+    SeenFailing(Incarnation, u32),
+    /// The bridge on this node knows of a fence that has hit the incarnation, a local one.
+    SeenFenced(Incarnation, u32),
     /// A message to the group, with the member that sent it. All members get all messages in the same order.
     Message(Member, Message),
     /// A node's fence is confirmed.
     Fenced(u32),
     /// The [`Roster`] has proof that this incarnation's node has rebooted, so it needs no fence.
     Ended(Incarnation),
+    /// The [`Roster`] has a record of a fence that has ended this incarnation.
+    FenceRecorded(Incarnation),
+    /// Whether the other bridges let this node join, according to the [`Roster`].
+    Admission(Admission),
     /// The nodes that may use the region, according to the [`Roster`]. Has the local node until the roster is ready.
     Outsiders(BTreeSet<u32>),
     /// The requested link was created, and every local consumer has been notified.
@@ -230,8 +260,10 @@ pub enum Action {
 pub enum Reason {
     /// The node's ring has no quorum.
     NoQuorum,
-    /// The other nodes may have formed a quorate ring without this one.
-    MissedRing,
+    /// The bridge on the node with this id has had a quorate ring without the local node.
+    SeenFailing(u32),
+    /// The bridge on the node with this id knows of a fence of the local node.
+    SeenFenced(u32),
     /// Corosync's `two_node` option is set, and the policy does not wait for fence confirmations. This risks
     /// a split brain, because both nodes keep quorum in a partition.
     TwoNodes,
@@ -259,7 +291,8 @@ impl Reason {
     pub fn describe(self, node: impl Fn(u32) -> String) -> String {
         match self {
             Self::NoQuorum => "this node has lost quorum".into(),
-            Self::MissedRing => "the other nodes may have formed a quorum without this node".into(),
+            Self::SeenFailing(by) => format!("{} has formed a quorum without this node", node(by)),
+            Self::SeenFenced(by) => format!("{} reports that this node has been fenced", node(by)),
             Self::TwoNodes => {
                 "Corosync has `two_node: 1`, so both nodes keep quorum in a network partition; \
                  set up fencing and use --fence-policy confirm".into()

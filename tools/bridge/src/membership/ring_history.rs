@@ -1,15 +1,14 @@
-//! Decides whether the other nodes have formed a quorate ring without this one.
+//! Decides whether the other nodes can have formed a quorate ring without this one.
 //!
 //! A node that resumes after a pause never sees a loss of quorum. It sees the other nodes drop out and return in one
-//! step, and so does a healthy node while rings merge. Only the other bridges can tell these cases apart.
+//! step, and so does a healthy node while rings merge, or when a peer reboots quickly.
 //!
-//! Two quorums always share a node. **So no ring was missed if a quorum confirms that.** A node confirms it by having
-//! stayed in this node's ring, or through its bridge's [`Presence`] record. A bridge that has started meanwhile knows
-//! nothing.
+//! Two quorums share a node. So no ring was missed if the nodes of the last quorate ring have stayed together, or if
+//! all nodes of the new one confirm it. A node confirms it by having stayed in this node's ring, or through its bridge's
+//! [`Presence`] record. A bridge that has started meanwhile knows nothing.
 //!
-//! Two nodes are the exception. Each is a quorum by itself, and must survive a quick reboot of the other. There, a ring
-//! was missed only if the peer's bridge says so. If each node has had quorum without the other, their views or a fence
-//! decide which one survives.
+//! Where two quorums can exist at once, as with `two_node`, each side sees the other fail. Neither is then a witness
+//! against the other, and their views or a fence decide which one survives.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -40,54 +39,77 @@ pub(super) struct RingHistory {
     last_quorate_ring: BTreeSet<u32>,
     /// The nodes of that ring that have never been separated from this one since.
     pub(super) companions: BTreeSet<u32>,
-    has_lost_quorum: bool,
-    cluster_size: usize,
+    /// The nodes that have dropped out while the others stayed together and kept quorum.
+    dropouts: BTreeSet<u32>,
+    pub(super) has_lost_quorum: bool,
     /// Has the nodes of the last quorate report.
     pub(super) presence: BTreeMap<u32, Presence>,
 }
 
 impl RingHistory {
-    pub(super) fn on_quorum_report(&mut self, report: &QuorumReport, cluster_size: usize) {
-        self.cluster_size = cluster_size;
+    pub(super) fn on_quorum_report(&mut self, report: &QuorumReport) {
         self.companions.retain(|node| !report.arrived.contains(node));
         self.has_lost_quorum |= !report.is_quorate;
+        if !report.is_quorate {
+            return;
+        }
 
-        if report.is_quorate {
-            let new = Presence { since: report.ring.seq, was_absent: !self.presence.is_empty() };
-            let presence = |node: &u32| (*node, *self.presence.get(node).unwrap_or(&new));
-            self.presence = report.nodes.iter().map(presence).collect();
+        let new = Presence { since: report.ring.seq, was_absent: !self.presence.is_empty() };
+        let presence = |node: &u32| (*node, *self.presence.get(node).unwrap_or(&new));
+        self.presence = report.nodes.iter().map(presence).collect();
+
+        let nodes: BTreeSet<_> = report.nodes.iter().copied().collect();
+        if self.companions.is_superset(&nodes) {
+            self.dropouts.extend(self.last_quorate_ring.difference(&nodes));
+            self.last_quorate_ring = nodes;
         }
     }
 
+    fn has_stayed_in_quorum(&self) -> bool {
+        !self.has_lost_quorum && self.companions.is_superset(&self.last_quorate_ring)
+    }
+
+    /// Whether this node has seen `node` drop out, and has stayed in a quorum ever since. Any quorate ring that `node`
+    /// has had without this one was then a second quorum.
+    pub(super) fn has_outlasted(&self, node: u32) -> bool {
+        self.has_stayed_in_quorum() && self.dropouts.contains(&node)
+    }
+
     /// Checks the time before the last report. `answers` has what each bridge knows of this node's presence.
-    /// Returns `None` while the result depends on a bridge that has not answered.
-    pub(super) fn check(&self, answers: &[(u32, Presence)], has_all_answers: bool) -> Option<MissedRing> {
+    pub(super) fn check(&self, answers: &[(u32, Presence)]) -> MissedRing {
         let is_old = |presence: &Presence| presence.since <= self.checked_until;
-        let was_absent = |presence: &Presence| presence.was_absent && !is_old(presence);
-        let mut confirming = self.companions.clone();
-        confirming.extend(answers.iter().filter(|(_, own)| is_old(own)).map(|(node, _)| node));
+        let has_had_own_quorum =
+            |(node, own): &(u32, Presence)| own.was_absent && !is_old(own) && !self.has_outlasted(*node);
+        let confirms = |node: &u32| {
+            self.companions.contains(node) || answers.iter().any(|(from, own)| from == node && is_old(own))
+        };
 
-        let is_pair = self.cluster_size == 2;
-        let is_confirmed = self.last_quorate_ring.is_empty()
-            || confirming.len() * 2 > self.cluster_size
-            || self.presence.keys().all(|node| confirming.contains(node))
-            || is_pair && self.presence.values().any(was_absent);
-        // These quorums need not share a node with another one, so a witness overrules them.
-        let is_weak_quorum = is_pair || confirming.is_superset(&self.last_quorate_ring);
-
-        if is_confirmed && !self.has_lost_quorum {
-            Some(MissedRing::No)
-        } else if answers.iter().any(|(_, own)| was_absent(own)) {
-            Some(MissedRing::Certainly)
-        } else if is_weak_quorum && !self.has_lost_quorum {
-            has_all_answers.then_some(MissedRing::No)
+        if self.is_new() {
+            MissedRing::No
+        } else if answers.iter().any(has_had_own_quorum) {
+            MissedRing::Certainly
+        } else if self.has_stayed_in_quorum() || !self.has_lost_quorum && self.presence.keys().all(confirms) {
+            MissedRing::No
         } else {
-            has_all_answers.then_some(MissedRing::Possibly)
+            MissedRing::Possibly
         }
+    }
+
+    /// Whether this bridge has been in no ring before the current one.
+    fn is_new(&self) -> bool {
+        self.last_quorate_ring.is_empty() && !self.has_lost_quorum
+    }
+
+    /// Whether the check depends on the answer of the bridge on `node`.
+    pub(super) fn needs_answer_of(&self, node: u32) -> bool {
+        !self.is_new() && !self.companions.contains(&node)
     }
 
     /// Makes the quorate ring `seq` the start of the next check.
     pub(super) fn advance(&mut self, seq: u64) {
+        if !self.has_stayed_in_quorum() {
+            self.dropouts.clear();
+        }
         self.checked_until = seq;
         self.last_quorate_ring = self.presence.keys().copied().collect();
         self.companions.clone_from(&self.last_quorate_ring);

@@ -18,8 +18,10 @@
 //! - **Only an answer to the current question counts.** A bridge numbers its questions, and asks anew after each change
 //!   of the group and for each first join. An answer is thus newer than anything that its receiver has seen.
 //! - **A new bridge learns the idle nodes from the answers,** so that restarting one bridge after another loses nothing.
-//! - **Each quorate ring is checked before anything relies on it.** If `ring_history.rs` finds a missed ring, the regions
-//!   are given up, and the idle nodes that may have joined one in that ring are forgotten.
+//! - **Each quorate ring is checked before anything relies on it.** The check waits for the answers of the bridges that
+//!   have arrived. If one is a witness (`witness.rs`), the regions are given up. If a ring may have been missed
+//!   (`ring_history.rs`), the idle nodes that may have joined a region in that ring are forgotten.
+//! - **Each join needs the answers of all bridges.** They then know the new incarnation, and await no fence of its node.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -29,7 +31,8 @@ use uo2cb_core::Instant;
 use super::fence_delays::{FenceDelays, PROOF_TIME, STARTUP_TIME};
 use super::idle_nodes::IdleNodes;
 use super::ring_history::{MissedRing, Presence, RingHistory};
-use super::{Boot, Departure, Group, Incarnation, Input, Member, QuorumReport, Ring};
+use super::witness::{Testimony, Witness, before};
+use super::{Admission, Boot, Departure, Group, Incarnation, Input, Member, QuorumReport, Ring};
 
 /// What a bridge tells the others. It replaces that bridge's previous report.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -43,6 +46,8 @@ pub struct Report {
     boot: Option<Boot>,
     #[serde(default)]
     presence: BTreeMap<u32, Presence>,
+    #[serde(default)]
+    testimony: Testimony,
 }
 
 /// Why a bridge without quorum does not accept a confirmation.
@@ -82,10 +87,11 @@ pub struct Absence {
 struct Bridge {
     /// Stands for whatever runs on the node, also in the absence that follows this bridge.
     incarnation: Incarnation,
-    joined_at: Instant,
+    /// When `incarnation` has begun.
+    since: Instant,
     report: Option<Report>,
-    /// Whether the node's fence was confirmed after the bridge's last answer.
-    is_fenced: bool,
+    /// The question that has followed a confirmation of the node's fence, until the bridge answers it.
+    fenced_before: Option<u64>,
 }
 
 impl Bridge {
@@ -95,8 +101,24 @@ impl Bridge {
 
     /// The bridge's answer, if it says that its node does not use `region`.
     fn disclaimer(&self, question: u64, region: &str) -> Option<&Report> {
-        self.answer(question).filter(|report| !report.regions.contains(region))
+        self.answer(question).filter(|report| report.testimony.is_fenced || !report.regions.contains(region))
     }
+}
+
+/// Makes the incarnations that stand for whatever runs on a node.
+#[derive(Debug)]
+struct Numbers(u64);
+
+impl Numbers {
+    fn next(&mut self, node: u32) -> Incarnation {
+        self.0 = self.0.wrapping_add(1);
+        Incarnation { node, number: self.0 }
+    }
+}
+
+/// Whether `question` was asked no earlier than `first`, and no later than `last`.
+fn is_between(question: u64, first: u64, last: u64) -> bool {
+    question.wrapping_sub(first) <= last.wrapping_sub(first)
 }
 
 /// One bridge's knowledge of all nodes. The driver passes in the notifications of the group of all bridges.
@@ -104,9 +126,14 @@ impl Bridge {
 pub struct Roster {
     own: Member,
     boot: Option<Boot>,
+    started_at: Instant,
+    first_question: u64,
     question: u64,
+    numbers: Numbers,
     /// `None` from the first sign of a ring change until the new ring's id is known.
     ring: Option<Ring>,
+    /// The sequence number of the last known ring.
+    ring_seq: u64,
     ring_formed_at: Instant,
     quorum: Option<(Ring, bool)>,
     history: RingHistory,
@@ -122,19 +149,31 @@ pub struct Roster {
     nodes: Option<BTreeSet<u32>>,
     idle: IdleNodes,
     absences: BTreeMap<u32, Absence>,
+    witness: Witness,
+    /// The numbers of the local incarnations that the reports list.
+    memberships: BTreeSet<u64>,
+    /// See [`Testimony::is_fenced`].
+    is_fenced: bool,
+    /// The nodes that block a first join of this node.
+    outsiders: BTreeSet<u32>,
     /// The questions that the query in progress will answer.
     query: Option<BTreeSet<u64>>,
     last_report: Option<Report>,
+    last_reported_at: Instant,
 }
 
 impl Roster {
-    /// `number` must be random, because no two bridges may ask the same question.
+    /// `number` must be random, because no two bridges may ask the same question, or number an absence alike.
     pub fn new(own: Member, boot: Option<Boot>, number: u64, now: Instant) -> Self {
         Self {
             own,
             boot,
+            started_at: now,
+            first_question: number,
             question: number,
+            numbers: Numbers(number),
             ring: None,
+            ring_seq: 0,
             ring_formed_at: now,
             quorum: None,
             history: RingHistory::default(),
@@ -147,8 +186,13 @@ impl Roster {
             nodes: None,
             idle: IdleNodes::default(),
             absences: BTreeMap::new(),
+            witness: Witness::default(),
+            memberships: BTreeSet::new(),
+            is_fenced: false,
+            outsiders: BTreeSet::new(),
             query: None,
             last_report: None,
+            last_reported_at: now,
         }
     }
 
@@ -158,33 +202,39 @@ impl Roster {
             Input::Members { members, left, joined } => self.on_members(now, members, left, joined),
             Input::Ring { ring, nodes, .. } => {
                 self.ring = Some(*ring);
+                self.ring_seq = ring.seq;
                 self.ring_formed_at = now;
                 self.arrivals =
                     nodes.iter().map(|node| (*node, *self.arrivals.get(node).unwrap_or(&now))).collect();
                 self.history.companions.retain(|node| nodes.contains(node));
                 self.idle.on_new_ring();
             }
-            Input::Fenced(node) => {
-                // The cluster engine may not have noticed the failure yet.
-                for (_, bridge) in self.bridges.iter_mut().filter(|(member, _)| member.node == *node) {
-                    bridge.is_fenced = true;
-                }
-                self.idle.insert(*node);
-            }
+            Input::Fenced(node) => self.record_fence(now, *node, self.is_surely_fenced(*node)),
             _ => return,
         }
         self.ask();
         self.update(now);
     }
 
-    /// Processes a report from the quorum service. `cluster_size` includes the nodes that only vote.
-    pub fn on_quorum_report(&mut self, now: Instant, report: &QuorumReport, cluster_size: usize) {
+    /// Processes a report from the quorum service.
+    pub fn on_quorum_report(&mut self, now: Instant, report: &QuorumReport) {
         self.quorum = Some((report.ring, report.is_quorate));
         self.is_ring_checked = false;
-        self.history.on_quorum_report(report, cluster_size);
+        self.history.on_quorum_report(report);
+        self.witness.on_quorum_report(report);
         self.arrivals.extend(report.arrived.iter().map(|node| (*node, now)));
         self.ask();
         self.update(now);
+    }
+
+    /// Takes over the state of the local regions. Call this after each input to any group, with all groups.
+    pub fn observe(&mut self, groups: &[(String, &Group)]) {
+        self.witness.observe(groups, self.ring);
+        self.outsiders = groups.iter().flat_map(|(_, group)| group.outsiders()).collect();
+        self.memberships.retain(|number| {
+            groups.iter().any(|(_, group)| group.is_active() && group.incarnation().number == *number)
+        });
+        self.witness.prune(&self.awaited());
     }
 
     /// Returns the next input for the groups of all regions. Drain these after each call that changes the roster.
@@ -215,12 +265,14 @@ impl Roster {
 
             if *how == Departure::Left {
                 self.idle.on_clean_stop(member.node);
-            } else if bridge.is_fenced {
+            } else if bridge.fenced_before.is_some() {
+                self.record_fence(now, member.node, true);
+            } else if bridge.report.is_some_and(|report| report.testimony.is_fenced) {
                 self.idle.insert(member.node);
             } else {
                 // A service manager may restart a bridge that has died.
                 let awaited_until = if is_down { now } else { now.after(STARTUP_TIME) };
-                let Bridge { incarnation, joined_at: since, .. } = bridge;
+                let Bridge { incarnation, since, .. } = bridge;
                 let absence = Absence { incarnation, noticed_at: now, since, awaited_until };
                 self.absences.insert(member.node, absence);
             }
@@ -229,26 +281,121 @@ impl Roster {
         if joined.iter().any(|(_, merged)| *merged) {
             self.ring = None;
         }
-        // A new bridge must not get the number of an earlier absence.
-        self.ask();
         for member in members {
-            let incarnation = Incarnation { node: member.node, number: self.question };
-            self.bridges.entry(*member).or_insert(Bridge {
-                incarnation,
-                joined_at: now,
+            self.bridges.entry(*member).or_insert_with(|| Bridge {
+                incarnation: self.numbers.next(member.node),
+                since: now,
                 report: None,
-                is_fenced: false,
+                fenced_before: None,
             });
         }
     }
 
     /// Processes a message to the group of all bridges.
     pub fn on_report(&mut self, now: Instant, from: Member, report: Report) {
-        if let Some(bridge) = self.bridges.get_mut(&from) {
-            bridge.is_fenced &= !report.answers.contains(&self.question);
-            bridge.report = Some(report);
+        let Some(bridge) = self.bridges.get_mut(&from) else { return };
+        let is_answered =
+            |first: &mut u64| report.answers.iter().any(|one| is_between(*one, *first, self.question));
+        bridge.fenced_before.take_if(is_answered);
+
+        // A fence that has started before this join must not count for the new incarnation.
+        let has_joined = |last: &Report| !report.testimony.memberships.is_subset(&last.testimony.memberships);
+        if bridge.report.as_ref().is_some_and(has_joined) {
+            (bridge.incarnation, bridge.since) = (self.numbers.next(from.node), now);
         }
+
+        if from.node != self.own.node {
+            self.witness.on_report(from.node, report.question, &report.testimony);
+            if report.answers.contains(&self.question) {
+                self.witness.on_answer(from.node);
+            }
+            self.hear_of_fences(now, from.node, &report.testimony);
+        }
+        self.bridges.entry(from).and_modify(|bridge| bridge.report = Some(report));
         self.update(now);
+    }
+
+    /// Gives up the incarnations that a fence has hit, and takes over the records of the nodes without a bridge.
+    fn hear_of_fences(&mut self, now: Instant, from: u32, testimony: &Testimony) {
+        let own = self.own.node;
+        let named = testimony.fenced.iter().filter(|one| one.node == own);
+        let mut fenced: BTreeSet<_> = named.map(|one| one.number).collect();
+
+        // The ages in a report from an earlier ring are outdated, and its sender repeats them.
+        for (&node, &fence) in testimony.fences.iter().filter(|_| testimony.ring == self.ring_seq) {
+            let is_for_this_bridge =
+                fence.question.is_some_and(|one| is_between(one, self.first_question, self.question));
+            if node == own && (is_for_this_bridge || self.started_at < before(now, fence.time)) {
+                self.is_fenced |= is_for_this_bridge;
+                fenced.extend(&self.memberships);
+                if !self.history.companions.contains(&from) {
+                    self.idle.forget(&self.history.companions);
+                }
+            } else if self.bridges_of(node).next().is_none() {
+                self.witness.learn_fence(now, node, fence);
+            }
+        }
+
+        for number in fenced {
+            self.memberships.remove(&number);
+            self.group_inputs.push_back(Input::SeenFenced(Incarnation { node: own, number }, from));
+        }
+    }
+
+    /// Gives up the incarnations that another bridge has seen fail.
+    fn hear_of_failures(&mut self) {
+        for (member, bridge) in
+            self.bridges.iter().filter(|(member, _)| !self.history.has_outlasted(member.node))
+        {
+            let failed = bridge.report.iter().flat_map(|report| &report.testimony.failed);
+            for incarnation in failed.filter(|one| one.node == self.own.node) {
+                if self.memberships.remove(&incarnation.number) {
+                    self.group_inputs.push_back(Input::SeenFailing(*incarnation, member.node));
+                }
+            }
+        }
+    }
+
+    /// The incarnations whose fence any bridge awaits.
+    fn awaited(&self) -> BTreeSet<Incarnation> {
+        let reported = self.other_reports().flat_map(|(_, report)| &report.testimony.awaited);
+        reported.chain(&self.witness.awaited).copied().collect()
+    }
+
+    /// Whether any bridge awaits the fence of a member on `node`.
+    pub fn awaits_fence_of(&self, node: u32) -> bool {
+        self.awaited().iter().any(|failed| failed.node == node)
+    }
+
+    /// Whether an operator's confirmation applies to all that runs on `node` now. A bridge that runs there may instead
+    /// have started after the fence, or may still refute a confirmation that nobody has waited for.
+    fn is_surely_fenced(&self, node: u32) -> bool {
+        let Some(bridge) = self.bridges_of(node).next() else { return true };
+        let Some(report) = &bridge.report else { return false };
+
+        let is_of_this_boot = |failed: &Incarnation| report.boot.is_none_or(|boot| !failed.is_outside(boot));
+        self.outsiders.contains(&node)
+            || self.awaited().iter().any(|one| one.node == node && is_of_this_boot(one))
+    }
+
+    /// Records a fence for all regions and bridges. `ends_memberships` extends it from the failures that are known to
+    /// the node's other memberships.
+    fn record_fence(&mut self, now: Instant, node: u32, ends_memberships: bool) {
+        let awaited = self.awaited();
+        self.witness.fenced.extend(awaited.iter().filter(|failed| failed.node == node));
+        if ends_memberships {
+            // `now` may be long after the fence and the node's next join, if this node has been paused.
+            self.witness
+                .on_fence(node, self.absences.get(&node).map_or(self.started_at, |absence| absence.since));
+        }
+
+        // The cluster engine may not have noticed the failure yet.
+        self.ask();
+        for (_, bridge) in self.bridges.iter_mut().filter(|(member, _)| member.node == node) {
+            (bridge.incarnation, bridge.since) = (self.numbers.next(node), now);
+            bridge.fenced_before = Some(self.question);
+        }
+        self.idle.insert(node);
     }
 
     /// Records the fence for exactly this [absence](Self::absence_of). Returns false if that has ended.
@@ -256,7 +403,8 @@ impl Roster {
         let applies =
             self.absence_of(now, incarnation.node).is_some_and(|absence| absence.incarnation == incarnation);
         if applies {
-            self.handle(now, &Input::Fenced(incarnation.node));
+            self.record_fence(now, incarnation.node, true);
+            self.update(now);
         }
         applies
     }
@@ -275,7 +423,7 @@ impl Roster {
             return Err(Refusal::Missing(missing));
         }
 
-        nodes.iter().for_each(|node| self.idle.insert(*node));
+        nodes.iter().for_each(|node| self.record_fence(now, *node, true));
         // Nothing that the ring's bridges have seen is newer than this confirmation.
         self.history.checked_until = ring.seq;
         self.update(now);
@@ -283,6 +431,9 @@ impl Roster {
     }
 
     fn update(&mut self, now: Instant) {
+        if self.quorate_ring().is_some() {
+            self.hear_of_failures();
+        }
         if let Some((ring, quorate)) = self.settled_ring().filter(|_| !self.is_ring_checked) {
             self.check_ring(ring, quorate);
         }
@@ -294,10 +445,12 @@ impl Roster {
             // Quorum can arrive without a new ring, after an administrator has confirmed the fences.
             let since = self.ring_formed_at;
             for &node in self.nodes.iter().flatten() {
-                let incarnation = Incarnation { node, number: self.question };
-                let absence =
-                    Absence { incarnation, noticed_at: since, since, awaited_until: now.after(STARTUP_TIME) };
-                self.absences.entry(node).or_insert(absence);
+                self.absences.entry(node).or_insert_with(|| Absence {
+                    incarnation: self.numbers.next(node),
+                    noticed_at: since,
+                    since,
+                    awaited_until: now.after(STARTUP_TIME),
+                });
             }
         }
 
@@ -310,24 +463,40 @@ impl Roster {
 
     /// Passes the ring's quorum on to the regions, once it is known whether this node has missed a quorate ring.
     fn check_ring(&mut self, ring: Ring, quorate: bool) {
+        let is_silent = |(member, bridge): (&Member, &Bridge)| {
+            self.history.needs_answer_of(member.node) && bridge.answer(self.question).is_none()
+        };
+        // A ring without quorum exchanges no reports.
+        if quorate && self.bridges.iter().any(is_silent) {
+            return;
+        }
+
         let presence = |(member, bridge): (&Member, &Bridge)| {
             Some((member.node, *bridge.answer(self.question)?.presence.get(&self.own.node)?))
         };
         let answers: Vec<_> = self.bridges.iter().filter_map(presence).collect();
-        let has_all_answers = self.bridges.values().all(|bridge| bridge.answer(self.question).is_some());
-        // A ring without quorum exchanges no reports.
-        let Some(missed) = self.history.check(&answers, has_all_answers || !quorate) else {
-            return;
-        };
-
+        let missed = self.history.check(&answers);
         if missed != MissedRing::No {
-            let may_have_member = |nodes: &BTreeSet<u32>| self.idle.unaccounted(nodes).next().is_some();
-            if missed == MissedRing::Certainly || self.nodes.as_ref().is_none_or(may_have_member) {
+            let has_lost_quorum = self.history.has_lost_quorum;
+            let is_accounted = |nodes: &BTreeSet<u32>| self.idle.unaccounted(nodes).next().is_none();
+            if missed == MissedRing::Certainly
+                || !has_lost_quorum
+                || !self.nodes.as_ref().is_some_and(is_accounted)
+            {
                 self.idle.forget(&self.history.companions);
             }
             self.absences.clear();
-            self.outsider_delays = FenceDelays::default();
-            self.group_inputs.extend(quorate.then_some(Input::MissedRing));
+            // Each restart of a node that crashes in a loop looks like a missed ring, and must not postpone its fence.
+            if has_lost_quorum {
+                self.outsider_delays = FenceDelays::default();
+            }
+            if quorate {
+                self.group_inputs.push_back(if has_lost_quorum {
+                    Input::LostQuorum
+                } else {
+                    Input::MissedRing
+                });
+            }
         }
 
         if quorate {
@@ -351,13 +520,26 @@ impl Roster {
         self.bridges.iter().filter(move |(member, _)| member.node == node).map(|(_, bridge)| bridge)
     }
 
+    /// The last report of each other node.
+    fn other_reports(&self) -> impl Iterator<Item = (u32, &Report)> {
+        let others = self.bridges.iter().filter(|(member, _)| member.node != self.own.node);
+        others.filter_map(|(member, bridge)| Some((member.node, bridge.report.as_ref()?)))
+    }
+
+    fn testify(&self, now: Instant) -> Testimony {
+        self.witness.testify(now, self.ring_seq, self.memberships.clone(), self.is_fenced)
+    }
+
     /// Returns true if the driver must now look up the [`LocalState`], and pass it to
     /// [`finish_query`](Self::finish_query). `may_have_changed` asks for a query although no report is due.
     pub fn poll_query(&mut self, may_have_changed: bool) -> bool {
         let reports = self.bridges.values().filter_map(|bridge| bridge.report.as_ref());
         let questions: BTreeSet<_> = reports.map(|report| report.question).chain([self.question]).collect();
-        let is_reported =
-            |last: &Report| last.answers.is_superset(&questions) && last.idle == self.checked_idle_nodes();
+        let is_reported = |last: &Report| {
+            last.answers.is_superset(&questions)
+                && last.idle == self.checked_idle_nodes()
+                && last.testimony == self.testify(self.last_reported_at)
+        };
         let is_due = may_have_changed || !self.last_report.as_ref().is_some_and(is_reported);
 
         let starts =
@@ -383,7 +565,9 @@ impl Roster {
             idle: self.checked_idle_nodes(),
             boot: self.boot,
             presence: self.history.presence.clone(),
+            testimony: self.testify(now),
         };
+        self.last_reported_at = now;
         let is_new = self.last_report.replace(report.clone()).as_ref() != Some(&report);
         is_new.then_some(report)
     }
@@ -420,7 +604,7 @@ impl Roster {
         let beside = |bridge: &Bridge| Absence {
             incarnation: bridge.incarnation,
             noticed_at: now,
-            since: now,
+            since: bridge.since,
             awaited_until: now.after(STARTUP_TIME),
         };
         self.absences.get(&node).copied().or_else(|| self.bridges_of(node).next().map(beside))
@@ -463,24 +647,57 @@ impl Roster {
         due
     }
 
-    /// Returns the next input for `group`. Call this after each input to either of them.
-    pub fn advise(&mut self, region: &str, group: &Group) -> Option<Input> {
+    /// Returns the inputs for `group`. Call this after each input to either of them.
+    pub fn advise(&mut self, region: &str, group: &Group) -> Vec<Input> {
         // In another ring, a report could be outdated, or from a boot before a failed incarnation's.
-        self.quorate_ring().filter(|ring| group.ring() == Some((*ring, true)))?;
-        self.check_reboots(region, group).or_else(|| self.check_first_join(region, group))
+        if self.quorate_ring().is_none_or(|ring| group.ring() != Some((ring, true))) {
+            return Vec::new();
+        }
+
+        let ended: Vec<_> =
+            group.required_fences().filter_map(|failed| self.check_failure(region, group, failed)).collect();
+        // A refusal must reach the group before any input that could let it link itself.
+        let mut inputs = Vec::from_iter(self.check_admission(group));
+        inputs.extend(ended);
+        inputs.extend(self.check_first_join(region, group));
+        inputs
     }
 
-    /// Finds a failed member whose node has rebooted.
-    fn check_reboots(&self, region: &str, group: &Group) -> Option<Input> {
-        // Where an operator fences, a confirmation would follow the reboot, and could hit the node's next failure.
-        let would_fence = |failed: &Incarnation| group.fences_peers() && failed.node != self.own.node;
-        let has_rebooted = |failed: &Incarnation| {
-            let mut answers =
-                self.bridges_of(failed.node).filter_map(|bridge| bridge.disclaimer(self.question, region));
-            answers.any(|report| report.boot.is_some_and(|boot| failed.is_outside(boot)))
-        };
+    /// Lists a joining incarnation in the reports, unless a bridge awaits a fence of this node. Returns the answer of the
+    /// other bridges, unless the group knows it already.
+    fn check_admission(&mut self, group: &Group) -> Option<Input> {
+        let known = group.admission()?;
+        let number = group.incarnation().number;
+        let objector = self.other_reports().find(|(_, report)| report.testimony.bars(self.own.node));
 
-        group.required_fences().filter(would_fence).find(has_rebooted).map(Input::Ended)
+        let admission = if let Some((node, _)) = objector {
+            // The awaited fence must not count for this incarnation.
+            self.memberships.remove(&number);
+            Admission::Refused(node)
+        } else if self.memberships.insert(number) {
+            self.is_fenced = false;
+            self.ask();
+            Admission::Pending
+        } else if self.bridges.values().all(|bridge| bridge.answer(self.question).is_some()) {
+            Admission::Granted
+        } else {
+            Admission::Pending
+        };
+        (admission != known).then_some(Input::Admission(admission))
+    }
+
+    /// Checks whether a failed member has been fenced for another region, or whether its node has rebooted.
+    fn check_failure(&self, region: &str, group: &Group, failed: Incarnation) -> Option<Input> {
+        if self.witness.fenced.contains(&failed) {
+            return Some(Input::FenceRecorded(failed));
+        }
+
+        // Where an operator fences, a confirmation would follow the reboot, and could hit the node's next failure.
+        let would_fence = group.fences_peers() && failed.node != self.own.node;
+        let mut answers =
+            self.bridges_of(failed.node).filter_map(|bridge| bridge.disclaimer(self.question, region));
+        let has_rebooted = answers.any(|report| report.boot.is_some_and(|boot| failed.is_outside(boot)));
+        (would_fence && has_rebooted).then_some(Input::Ended(failed))
     }
 
     /// Finds the nodes that block a first join, unless the group knows them already.

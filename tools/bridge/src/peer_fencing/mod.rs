@@ -13,16 +13,15 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use uo2cb_fast_clock::unix_now;
 use uo2cb_protocol::{BridgeFencing, make};
-use uo2cb_sys::escaped_names::display_name;
 
 pub(super) use self::program::Program;
 use self::program::Run;
-use self::schedule::{Failures, RUN_TIMEOUT, Schedule, Step, before};
+use self::schedule::{Failures, RUN_TIMEOUT, Schedule, Step};
 use super::cluster_group::ClusterGroup;
 use super::corosync::NodeList;
 use super::loop_events::{Reporter, now};
-use super::region::ManagedRegion;
-use crate::membership::{Input, Member};
+use super::region::{ManagedRegion, groups};
+use crate::membership::{Input, Member, before};
 
 /// Takes the place of the region in a log line.
 const LOG_PREFIX: &str = "fence-peer";
@@ -71,15 +70,13 @@ impl PeerFencing {
         let time = now();
         let earliest_failure = before(time, 2 * nodes.ring_timeout);
         let mut failures = Failures::new();
-        let mut groups = Vec::new();
-        for region in regions.values() {
-            let Some(membership) = region.membership() else { continue };
-            groups.push((display_name(&region.name).to_string(), &membership.group));
+        for membership in regions.values().filter_map(ManagedRegion::membership) {
             for (incarnation, linked_at) in membership.failures() {
                 failures.insert(incarnation, linked_at.unwrap_or(time).max(earliest_failure));
                 self.names.insert(incarnation.node, membership.name(incarnation.node, nodes));
             }
         }
+        let groups = groups(regions);
         let is_ring_settled = groups.iter().all(|(_, group)| group.ring().is_some());
 
         let roster = &mut cluster.roster;
@@ -89,9 +86,14 @@ impl PeerFencing {
         self.schedule.postpone(time, failed.difference(&due).copied());
         self.names.extend(outsiders.difference(&failed).map(|node| (*node, nodes.display_name(*node))));
 
-        // The fence of a failed member also ends its absence, so that no later join has to fence it again.
-        let absences = roster.absences().filter(|absence| failed.contains(&absence.incarnation.node));
-        for absence in absences.chain(outsiders.iter().filter_map(|node| roster.absence_of(time, *node))) {
+        // The fence of a failed member also ends whatever else runs on its node, so that no other region has to fence it
+        // again. That is no reason for a run of its own.
+        let mut open = outsiders;
+        open.extend(failures.keys().filter(|one| !self.schedule.has_fenced(**one)).map(|one| one.node));
+        for absence in (&failed | &open).into_iter().filter_map(|node| roster.absence_of(time, node)) {
+            if !open.contains(&absence.incarnation.node) && !self.schedule.has_fenced(absence.incarnation) {
+                continue;
+            }
             let since = absence.since.max(before(absence.noticed_at, 2 * nodes.ring_timeout));
             failures.insert(absence.incarnation, since);
         }

@@ -13,7 +13,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use uo2cb_core::Instant;
 
-use crate::membership::{Incarnation, Member};
+use crate::membership::{Incarnation, Member, before};
 
 /// How long a run may take.
 pub(super) const RUN_TIMEOUT: Duration = Duration::from_secs(120);
@@ -81,11 +81,6 @@ pub(super) struct Schedule {
     must_report: bool,
 }
 
-/// The time `age` before `time`, but not before the boot.
-pub(super) fn before(time: Instant, age: Duration) -> Instant {
-    Instant::at(time.since(Instant::at(Duration::ZERO)).saturating_sub(age))
-}
-
 impl Schedule {
     pub(super) fn new(own: Member) -> Self {
         Self {
@@ -131,6 +126,11 @@ impl Schedule {
         target.last_error = result.err();
     }
 
+    /// Whether a recent run has covered this incarnation.
+    pub(super) fn has_fenced(&self, incarnation: Incarnation) -> bool {
+        self.fenced.contains_key(&incarnation)
+    }
+
     /// Starts no run for `nodes` in the next moment. A run in progress continues.
     pub(super) fn postpone(&mut self, now: Instant, nodes: impl Iterator<Item = u32>) {
         for node in nodes {
@@ -163,9 +163,9 @@ impl Schedule {
             let may_start = quorum == Some(true) && self.is_own_turn(now, node);
             let Some(target) = self.targets.get_mut(&node) else { continue };
 
-            // A needless run could hit a node that has returned.
-            let is_needed = |covered: &Failures| covered.keys().any(|one| known.contains_key(one));
-            if target.run.take_if(|covered| has_lost_quorum || !is_needed(covered)).is_some() {
+            // A needless run could hit a node that has returned. A run that covers only earlier failures continues,
+            // because a node that fails in a loop might otherwise never be fenced.
+            if target.run.take_if(|_| has_lost_quorum || known.is_empty()).is_some() {
                 steps.push(Step::Cancel(node));
                 self.must_report = true;
             }

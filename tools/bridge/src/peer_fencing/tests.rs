@@ -100,6 +100,20 @@ impl Survivors {
 }
 
 #[test]
+fn a_run_continues_while_its_node_fails_in_a_loop() {
+    let mut survivors = Survivors::new(1);
+    survivors.fail(10, &[1]);
+    assert_eq!(survivors.run(5), ["1 fences 9"]);
+
+    survivors.bridge(1).failures.clear();
+    survivors.fail(20, &[1]);
+    assert_eq!(survivors.run(5), [""; 0]);
+
+    survivors.exit(1, Ok(()));
+    assert_eq!(survivors.run(5), ["1 fences 9"], "the first run does not cover the later failure");
+}
+
+#[test]
 fn one_slow_run_serves_all_regions_and_survivors() {
     let mut survivors = Survivors::new(4);
     survivors.fail(10, &[2, 3]);

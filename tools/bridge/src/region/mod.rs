@@ -16,13 +16,14 @@ use crossbeam_channel::Sender;
 use serde_json::{Value, json};
 use uo2cb_process::json_server::{error, reply};
 use uo2cb_protocol::{BridgedLink, BridgedRegion, make};
+use uo2cb_sys::escaped_names::display_name;
 
 use super::corosync::{Connection, NodeList};
 use super::loop_events::{Reporter, now};
 use super::pending_leave::{LEAVE_TIMEOUT, PendingLeave};
 use super::symlink_worker::LinkJob;
 use crate::membership::{
-    Action, Departure, FencePolicy, Group, Incarnation, Input, Message, Note, Phase, Reason,
+    Action, Admission, Departure, FencePolicy, Group, Incarnation, Input, Message, Note, Phase, Reason,
 };
 
 /// The bridge logs a condition that blocks a join for this long. A normal join takes less time.
@@ -565,14 +566,20 @@ impl ManagedRegion {
         let name = |node: &u32| nodes.name(*node).unwrap_or("an unnamed node");
         let own = membership.group.incarnation().node;
         let awaited = membership.group.waits_for();
+        let hint = if membership.group.fence() == FencePolicy::Confirm {
+            format!(" (without --fence-peer, run `uo2cb bridge fenced {}` there)", name(&own))
+        } else {
+            String::new()
+        };
         if awaited.contains(&own) {
-            let hint = if membership.group.fence() == FencePolicy::Confirm {
-                format!(" (without --fence-peer, run `uo2cb bridge fenced {}` there)", name(&own))
-            } else {
-                String::new()
-            };
             return format!(
                 "the other nodes are waiting for a fence of this node, which has failed earlier{hint}"
+            );
+        }
+        if let Some(Admission::Refused(by)) = membership.group.admission() {
+            return format!(
+                "{} is waiting for a fence of this node, which has failed in another region{hint}",
+                name(&by)
             );
         }
 
@@ -631,6 +638,12 @@ impl ManagedRegion {
 
         make!(BridgedRegion { links, name: self.name.clone(), state: state.to_owned(), unfenced, why })
     }
+}
+
+/// The groups that the local node is in, each with the escaped name of its region.
+pub(super) fn groups(regions: &BTreeMap<String, ManagedRegion>) -> Vec<(String, &Group)> {
+    let joined = regions.values().filter_map(|region| Some((&region.name, region.membership()?)));
+    joined.map(|(name, membership)| (display_name(name).to_string(), &membership.group)).collect()
 }
 
 /// Names the command that confirms a fence, unless the bridge needs none. Continues a message.

@@ -153,8 +153,10 @@ impl Fixture {
     fn up() -> Self {
         let mut fixture = Self::joining();
         let ring = Input::Ring { ring: RING, nodes: vec![1], whole: true };
-        let answer = Input::Outsiders(BTreeSet::new());
-        for input in [members(&[1], Vec::new()), ring, Input::Quorum(RING, true), view(1, Vec::new()), answer]
+        let answers = [Input::Admission(Admission::Granted), Input::Outsiders(BTreeSet::new())];
+        for input in [members(&[1], Vec::new()), ring, Input::Quorum(RING, true), view(1, Vec::new())]
+            .into_iter()
+            .chain(answers)
         {
             fixture.input(input);
         }

@@ -41,8 +41,6 @@ pub(crate) struct Membership {
     link_ops: VecDeque<Action>,
     pub(crate) outbox: VecDeque<Message>,
     timeout: Option<Micros>,
-    /// Whether this member has unlinked a failed one.
-    has_evicted: bool,
     pub(crate) fence_times: BTreeMap<Incarnation, FenceTimes>,
 }
 
@@ -95,7 +93,7 @@ impl Sim {
             frozen_until: 0,
             is_paused: false,
             last_report: (self.now, None),
-            knowledge: Knowledge::default(),
+            knowledge: Knowledge::new(&self.engine.nodes[&node].ring_nodes, self.now),
             witness: Witness::default(),
         };
         self.reset_fenced_nodes_that_know_idle_nodes();
@@ -139,7 +137,6 @@ impl Sim {
             link_ops: VecDeque::new(),
             outbox: VecDeque::new(),
             timeout: None,
-            has_evicted: false,
             fence_times: BTreeMap::new(),
         };
         self.bridge(id).unwrap().memberships.insert(region, membership);
@@ -151,7 +148,6 @@ impl Sim {
     /// Passes `event` to the bridge or the membership with this ID.
     pub(crate) fn call(&mut self, id: Incarnation, event: Event) {
         let (node, now) = (id.node, instant(self.now));
-        let cluster_size = self.nodes.len();
         let is_tick = matches!(event, Event::Tick(_));
         let line = if self.traced { format!("n{node} {event:?}") } else { String::new() };
         let Some(bridge) = self.owner(id) else { return };
@@ -168,7 +164,7 @@ impl Sim {
                 let membership = memberships.values_mut().find(|one| one.group.incarnation() == id);
                 membership.unwrap().group.handle(now, input);
             }
-            Event::Quorum(_, report) => roster.on_quorum_report(now, &report, cluster_size),
+            Event::Quorum(_, report) => roster.on_quorum_report(now, &report),
             Event::Report(_, from, report) => roster.on_report(now, from, report),
             _ => {}
         }
@@ -181,16 +177,17 @@ impl Sim {
         }
 
         let mut actions = Vec::new();
-        for (region, Membership { group, .. }) in memberships {
+        for (region, Membership { group, .. }) in &mut *memberships {
             if group.poll_timeout().is_some_and(|due| due <= now) {
                 group.handle_timeout(now);
             }
-            if let Some(input) = roster.advise(region, group) {
+            for input in roster.advise(region, group) {
                 group.handle(now, input);
             }
             let incarnation = group.incarnation();
             actions.extend(std::iter::from_fn(|| Some((incarnation, group.poll_action()?))));
         }
+        roster.observe(&Bridge::groups(memberships));
 
         if !is_tick || !actions.is_empty() {
             self.log(|| format!("{line} -> {actions:?}"));
@@ -284,7 +281,6 @@ impl Sim {
                     self.violation = Some(format!("n{own} unlinks n{node} without a fence"));
                 }
                 self.evicted.extend(gone.filter(|gone| self.was_up.contains(gone)));
-                self.membership(incarnation).unwrap().has_evicted = true;
             }
             Action::Note(Note::GivenUp(reason)) => {
                 self.check_give_up(incarnation, reason);
@@ -345,11 +341,11 @@ impl Sim {
         let stale = now < bridge.frozen_until + 100 * MS || !delivers;
         let membership = self.membership(incarnation).unwrap();
         let Some(action) = membership.link_ops.pop_front() else { return };
-        let has_evicted = membership.has_evicted;
         self.log(|| format!("n{} does {action:?}", incarnation.node));
 
-        // One of two nodes that was fenced from its storage in a partition cannot learn that from a later member.
-        let is_harmless = self.nodes.len() == 2 && self.is_fenced(3 - incarnation.node) && !has_evicted;
+        // A fenced member stays up if no witness is left, and is then linked like any other.
+        let mut evicted = self.evicted.clone();
+        evicted.retain(|one| !self.is_fenced_without_witness(*one, incarnation.node));
         let region = self.region(incarnation);
         let node = self.nodes.get_mut(&incarnation.node).unwrap().volumes.get_mut(region).unwrap();
         let mut relinks_evicted = false;
@@ -361,11 +357,10 @@ impl Sim {
                 // therefore allowed while this node is down. This node must not come up while the symlink
                 // exists.
                 let up = node.tree.contains_key(&incarnation.node);
-                relinks_evicted = replaced.is_some() || (up && self.evicted.contains(&other) && !is_harmless);
+                relinks_evicted = replaced.is_some() || (up && evicted.contains(&other));
                 if other == incarnation {
                     self.was_up.insert(incarnation);
-                    relinks_evicted |=
-                        !stale && node.tree.values().any(|linked| self.evicted.contains(linked));
+                    relinks_evicted |= !stale && node.tree.values().any(|linked| evicted.contains(linked));
                 }
                 Some(Input::Linked(other))
             }

@@ -53,6 +53,8 @@ pub(crate) struct State {
     /// Whether an administrator has granted quorum to this ring.
     is_forced: bool,
     is_quorate: bool,
+    /// Whether the quorum device has dropped this node during a freeze, and the node has not connected again.
+    pub(crate) has_lost_device: bool,
     /// The nodes that have been in this ring ever since the last report of a quorate ring.
     companions: BTreeSet<u32>,
     /// The nodes that have entered the ring since the last report of the quorum service.
@@ -82,6 +84,7 @@ impl Corosync {
             expected_votes: self.votes.expected(),
             is_forced: false,
             is_quorate: false,
+            has_lost_device: false,
             companions: BTreeSet::new(),
             arrived: BTreeSet::new(),
             last_quorum_report: 0,
@@ -119,6 +122,11 @@ impl Corosync {
     /// Whether Corosync is running on this node and no process of the node is in the group, so that a new one can join.
     pub(crate) fn is_free(&self, node: u32, channel: Channel) -> bool {
         self.runs(node) && self.connection(node, channel).own.is_none()
+    }
+
+    /// Whether Corosync has delivered the join of this node's bridge.
+    fn has_bridge_joined(&self, node: u32) -> bool {
+        self.connection(node, Channel::Bridges).reported.iter().any(|member| member.node == node)
     }
 
     /// The nodes that could be in a ring with `node`.
@@ -162,7 +170,8 @@ impl Corosync {
     fn is_quorum(&self, nodes: &BTreeSet<u32>, expected_votes: u32) -> bool {
         let partitions = self.nodes.keys().filter(|node| self.runs(**node)).map(|node| self.reachable(*node));
         let largest = partitions.max_by_key(|nodes| (nodes.len(), std::cmp::Reverse(nodes.first().copied())));
-        self.votes.is_quorum(nodes, expected_votes, largest.as_ref() == Some(nodes))
+        let is_connected = nodes.iter().any(|node| !self.nodes[node].has_lost_device);
+        self.votes.is_quorum(nodes, expected_votes, is_connected && largest.as_ref() == Some(nodes))
     }
 
     /// Whether `node` runs, and the nodes that it can reach are the only quorum.
@@ -212,7 +221,9 @@ impl Sim {
         let state = self.engine.state_mut(node);
         let has_stayed = state.companions.is_superset(&state.ring_nodes);
         state.companions = if quorate { state.ring_nodes.clone() } else { BTreeSet::new() };
-        self.observe_quorum(node);
+        if self.engine.has_bridge_joined(node) {
+            self.observe_quorum(node);
+        }
         self.observe_failures(node, has_stayed);
     }
 
@@ -290,6 +301,9 @@ impl Sim {
                 self.notify_members(node, channel, Vec::new(), vec![(member, false)]);
             }
         }
+        if channel == Channel::Bridges {
+            self.observe_quorum(id.node);
+        }
     }
 
     /// Announces a member's departure to its ring.
@@ -355,6 +369,8 @@ impl Sim {
 
     /// Forms a new ring in each partition whose set of reachable nodes has changed.
     pub(crate) fn form_rings(&mut self) {
+        self.engine.nodes.values_mut().for_each(|state| state.has_lost_device |= state.frozen);
+
         let mut rest: BTreeSet<_> =
             self.engine.nodes.keys().copied().filter(|node| self.engine.runs(*node)).collect();
         while let Some(first) = rest.first().copied() {

@@ -4,6 +4,7 @@ use uo2cb_bridge::membership::{Departure, FencePolicy, Input, Reason};
 
 use crate::corosync_model::Channel;
 use crate::sim::{Event, MS, Micros, REGIONS, Region, SEC, Sim, Volume};
+use crate::votes::QuorumOption;
 
 pub(crate) const HEAL_TIME: Micros = 60 * SEC;
 /// The time that Corosync takes to detect a missing node.
@@ -23,6 +24,8 @@ pub(crate) enum Fault {
     StartEngine(u32),
     FreezeEngine(u32),
     ThawEngine(u32),
+    /// The node connects to the quorum device again after a freeze.
+    ReconnectDevice(u32),
     /// Corosync crashes and restarts every few seconds, for as long as the node has a stuck consumer. The flag says
     /// whether the bridge restarts too.
     CrashLoop(u32, bool),
@@ -63,6 +66,11 @@ impl Sim {
         let mut time = if self.has_one_fault { 30 * SEC } else { 5 * SEC };
         while time < HEAL_TIME - 10 * SEC {
             let node = 1 + self.rng.below(self.nodes.len() as u64) as u32;
+            if self.fence != FencePolicy::Confirm && self.rng.chance(10) {
+                self.schedule_alternation(time, node);
+                time += self.rng.below(25 * SEC);
+                continue;
+            }
             if !self.has_one_fault && self.fence == FencePolicy::Confirm && self.rng.chance(30) {
                 self.schedule_operation(time, node);
                 time += self.rng.below(25 * SEC);
@@ -196,7 +204,7 @@ impl Sim {
                 }
             }
             // A node keeps using the region after it has given up. It may have been the only member.
-            7 | 8 if self.lasting_fault.is_none() => {
+            7 | 8 if self.lasting_fault.is_none() && self.shares_all_regions(node) => {
                 steps.push((0, Fault::StickConsumer(node)));
                 if self.rng.chance(60) {
                     steps.extend(others.map(|peer| (0, Fault::Standby(peer, 12 * SEC))));
@@ -241,10 +249,35 @@ impl Sim {
                 steps.extend(others.map(|peer| (8 * SEC + self.rng.below(15 * SEC), Fault::PowerOn(peer))));
             }
         }
+        self.schedule_steps(time, steps);
+    }
 
+    /// Two members take turns in the ring while their leases last, and all witnesses reboot in between.
+    fn schedule_alternation(&mut self, time: Micros, node: u32) {
+        let other = 1 + node % self.nodes.len() as u32;
+        let mut steps = vec![(0, Fault::FreezeEngine(node)), (20 * SEC, Fault::ThawEngine(node))];
+        for (start, leaving, returning) in [(3 * SEC, other, node), (7 * SEC, node, other)] {
+            steps.extend([
+                (start, Fault::FreezeEngine(leaving)),
+                (start + 1300 * MS, Fault::ThawEngine(returning)),
+            ]);
+            for &peer in self.nodes.keys().filter(|peer| ![node, other].contains(peer)) {
+                steps.extend([(start, Fault::PowerOff(peer)), (start + 1200 * MS, Fault::PowerOn(peer))]);
+            }
+        }
+        self.schedule_steps(time, steps);
+    }
+
+    fn schedule_steps(&mut self, time: Micros, steps: Vec<(Micros, Fault)>) {
         for (after, fault) in steps.into_iter().filter(|(after, _)| time + after < HEAL_TIME) {
             self.schedule(time + after, Event::Fault(fault));
         }
+    }
+
+    /// Whether another node joins each region of `node`. Otherwise nobody may need its fence.
+    fn shares_all_regions(&self, node: u32) -> bool {
+        let members = |region| self.nodes.values().filter(|state| state.volumes.contains_key(region)).count();
+        self.nodes[&node].volumes.keys().all(|region| members(region) > 1)
     }
 
     pub(crate) fn inject(&mut self, fault: Fault) {
@@ -280,7 +313,14 @@ impl Sim {
             }
             Fault::ThawEngine(node) => {
                 self.engine.state_mut(node).frozen = false;
+                if self.engine.votes.option == QuorumOption::Device {
+                    self.schedule(SEC, Event::Fault(Fault::ReconnectDevice(node)));
+                }
                 5 * MS
+            }
+            Fault::ReconnectDevice(node) => {
+                self.engine.state_mut(node).has_lost_device = false;
+                0
             }
             Fault::CrashLoop(node, restarts_bridge) => {
                 if self.nodes[&node].has_stuck_consumer {
@@ -367,7 +407,7 @@ impl Sim {
                     }
                     let state = self.engine.state_mut(node);
                     state.side = 0;
-                    state.frozen = false;
+                    (state.frozen, state.has_lost_device) = (false, false);
                 }
                 SEC
             }

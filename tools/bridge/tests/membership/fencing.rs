@@ -36,6 +36,8 @@ pub(crate) struct FenceRequest {
     by: u32,
     /// What else the fence ends, according to the roster of the second incarnation.
     absence: Option<(Incarnation, Incarnation)>,
+    /// Whether the device has carried out the request.
+    is_done: bool,
 }
 
 /// The incarnations that `uo2cb bridge status` lists as unfenced.
@@ -60,9 +62,13 @@ impl Sim {
         if self.fence != FencePolicy::Confirm || self.is_fenced(by) {
             return;
         }
-        let Some(Bridge { memberships, roster, .. }) = self.bridge(id) else { return };
+        let Some(Bridge { memberships, roster, knowledge, .. }) = self.bridge(id) else { return };
 
         let groups = Bridge::groups(memberships);
+        let awaited = groups.iter().flat_map(|(_, group)| group.required_fences()).map(|failed| failed.node);
+        let since = |node| (node, *knowledge.awaited_since.get(&node).unwrap_or(&now));
+        knowledge.awaited_since = awaited.map(since).collect();
+
         let due_members = roster.due_members(instant(now), &groups);
         let due_outsiders = roster.due_outsiders(instant(now), &groups);
         let absent: Vec<_> = roster.absences().collect();
@@ -78,16 +84,21 @@ impl Sim {
                 if !is_quorate || is_automatic && !due_members.contains(&target.node) {
                     times.start = now + GATHER_TIME;
                 }
-                let absence = absent.iter().find(|absence| absence.incarnation.node == target.node);
-                let request = FenceRequest { target, by, absence: absence.map(|one| (one.incarnation, id)) };
-                members.extend(Some((request, times.failure)).filter(|_| times.start <= now));
+                let absence = roster.absence_of(instant(now), target.node);
+                let request = FenceRequest {
+                    target,
+                    by,
+                    absence: absence.map(|one| (one.incarnation, id)),
+                    is_done: false,
+                };
+                members.extend(Some(request).filter(|_| times.start <= now));
             }
             let absences = group.outsiders().filter_map(|node| roster.absence_of(instant(now), node));
             outsiders.extend(absences.filter(|_| is_quorate).map(|absence| (*region, absence)));
         }
 
-        for (request, failed_at) in members {
-            self.request_fence(request, failed_at);
+        for request in members {
+            self.request_fence(request);
         }
         // No administrator helps `--fence-peer` with a lasting fault.
         let is_impatient = (!is_automatic || self.lasting_fault.is_none()) && self.rng.chance(15);
@@ -111,13 +122,13 @@ impl Sim {
 
     /// Like Pacemaker's fencer, the device carries out the request even if the bridge gives up the region meanwhile. A
     /// slow fence outlasts any partition.
-    fn request_fence(&mut self, request: FenceRequest, failed_at: Micros) {
+    fn request_fence(&mut self, request: FenceRequest) {
         let FenceRequest { target, by, .. } = request;
         if !self.node(by).fence_requests.insert(target) {
             return;
         }
         if self.nodes[&by].fences_peers {
-            self.check_fence_of_member(target, by, failed_at);
+            self.check_fence_of_member(target, by);
         }
         let limit = if self.rng.chance(30) { 15 * SEC } else { 4 * SEC };
         self.schedule_within(limit, Event::Fence(request));
@@ -217,9 +228,9 @@ impl Sim {
         // A node that has been fenced or has rebooted since the failure is not fenced again.
         if self.fenced.contains(&target) || self.has_rebooted_since(target) {
             self.fenced.insert(target);
-            request.absence = None;
         } else {
             self.fence(target.node);
+            request.is_done = true;
         }
         self.schedule_within(500 * MS, Event::Confirm(request));
     }
@@ -231,7 +242,7 @@ impl Sim {
     }
 
     pub(crate) fn confirm_fence(&mut self, request: FenceRequest) {
-        let FenceRequest { target, by, absence } = request;
+        let FenceRequest { target, by, absence, is_done } = request;
         let Some(receiver) = self.awaiting_member(target, by) else { return };
         let thaw_time = self.owner(receiver).unwrap().frozen_until;
         if thaw_time > self.now {
@@ -240,10 +251,9 @@ impl Sim {
 
         if self.nodes[&by].fences_peers {
             self.confirmed.insert(target);
-            if let Some((absence, bridge)) = absence {
-                self.confirm_absence(absence, bridge);
+            if is_done && absence.is_none_or(|(absence, bridge)| self.confirm_absence(absence, bridge)) {
+                self.observe_confirmed_fence(target, by);
             }
-            self.observe_confirmed_fence(target, by);
             self.call(receiver, Event::Input(receiver, Input::Fenced(target.node)));
         } else if !self.delays_confirmation(target, receiver) {
             self.confirm_by_name(target.node, by);
@@ -259,7 +269,8 @@ impl Sim {
         let awaited = willing.iter().flat_map(|group| awaited_fences(group)).filter(|one| one.node == node);
         let awaited: Vec<_> = awaited.collect();
         let receivers = willing.iter().map(|group| group.incarnation());
-        let receivers: Vec<_> = receivers.chain(unwilling.is_empty().then_some(id)).collect();
+        let receivers: Vec<_> =
+            receivers.chain((unwilling.is_empty() || !awaited.is_empty()).then_some(id)).collect();
 
         for target in awaited {
             self.confirmed.insert(target);

@@ -3,6 +3,18 @@
 //! the quorum setups in `votes.rs`, and one or two regions. `sim.rs` has the cluster, and checks its safety and its
 //! recovery.
 //!
+//! The checks allow the following:
+//!
+//! - With [`FencePolicy::Wait`](uo2cb_bridge::membership::FencePolicy), a lease may expire on a node that has been frozen
+//!   or outside the majority. That policy is not tried with two nodes or `last_man_standing`.
+//! - A member need not give up for a witness that it has itself seen drop out while it stayed in a quorum.
+//! - A member whose storage is fenced may stay up and be linked if no witness is left in the ring.
+//! - A joining node may come up with the link of an evicted node if it was frozen or cut off a moment ago.
+//! - A bridge may forget the idle nodes after a ring that it may have missed, or that ends before its check.
+//! - Needless fences, witnesses and joins are checked only once a ring has been quiet for 0.8 s.
+//! - A fenced node that knows of idle nodes is reset before another bridge starts, as the manual demands. A fenced node
+//!   fences no other.
+//!
 //! `UO2CB_MEMBERSHIP_RUNS` sets the number of simulated clusters (default 600), and `UO2CB_MEMBERSHIP_FIRST`
 //! the first seed.
 #![allow(clippy::unwrap_used)]
@@ -24,7 +36,6 @@ fn env_number(variable: &str, default: u64) -> u64 {
 }
 
 #[test]
-#[should_panic(expected = "fail; seed")]
 fn invariants_hold_under_random_faults() {
     let first = env_number("UO2CB_MEMBERSHIP_FIRST", 0);
     let count = env_number("UO2CB_MEMBERSHIP_RUNS", 600);

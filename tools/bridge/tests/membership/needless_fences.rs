@@ -30,8 +30,19 @@ pub(crate) struct Knowledge {
     companions: BTreeSet<u32>,
     /// The nodes that have stopped cleanly, and were companions then and ever since.
     stopped_companions: BTreeSet<u32>,
+    /// Whether nodes have arrived whose bridges may not have answered yet.
+    pub(crate) is_checking: bool,
+    /// Since when this bridge has been awaiting a fence of each node without a break.
+    pub(crate) awaited_since: BTreeMap<u32, Micros>,
     /// Each entry of a node into the ring.
     arrivals: Vec<(u32, Micros)>,
+}
+
+impl Knowledge {
+    /// A new bridge cannot know for how long the nodes have been in the ring.
+    pub(crate) fn new(ring_nodes: &BTreeSet<u32>, now: Micros) -> Self {
+        Self { arrivals: ring_nodes.iter().map(|node| (*node, now)).collect(), ..Self::default() }
+    }
 }
 
 impl Sim {
@@ -78,17 +89,27 @@ impl Sim {
             .extend(nodes.into_iter().filter(|other| !has_stayed(other)).map(|other| (other, now)));
     }
 
-    /// Idle nodes may have joined the region if they could form a quorum with a node that is not idle.
+    /// Idle nodes may have joined a region in a ring that this bridge has missed. After a loss of quorum, that takes a
+    /// node that is not idle.
     pub(crate) fn observe_quorum(&mut self, node: u32) {
         let (nodes, quorate) = (self.engine.nodes[&node].ring_nodes.clone(), self.engine.has_quorum(node));
         let all = self.tree_nodes();
         let Some(knowledge) = self.knowledge(node) else { return };
 
-        let Knowledge { idle, last_quorate_ring, companions, stopped_companions, .. } = knowledge;
+        let Knowledge { idle, last_quorate_ring, companions, stopped_companions, is_checking, .. } =
+            knowledge;
         let is_known = |other: &u32| *other == node || companions.contains(other) || idle.contains_key(other);
         let had_quorum =
             quorate && !companions.is_empty() && (companions == last_quorate_ring || *companions == nodes);
-        if !had_quorum && !all.iter().all(is_known) {
+        let has_lost_quorum = !quorate || last_quorate_ring.is_empty();
+        let remembers = had_quorum || has_lost_quorum && all.iter().all(is_known);
+        // If the previous ring has ended before its check, an older one is the start of this check.
+        if std::mem::replace(
+            is_checking,
+            quorate && !companions.is_superset(&nodes) && !companions.is_empty(),
+        ) {
+            idle.clear();
+        } else if !remembers {
             idle.retain(|other, _| stopped_companions.contains(other));
         }
         if quorate {
@@ -131,7 +152,7 @@ impl Sim {
         self.engine.can_deliver(node) && self.engine.has_quorum(node) && self.now >= since + NEWS_TIME
     }
 
-    pub(crate) fn check_fence_of_member(&mut self, target: Incarnation, by: u32, failed_at: Micros) {
+    pub(crate) fn check_fence_of_member(&mut self, target: Incarnation, by: u32) {
         if !self.is_informed(by) {
             return;
         }
@@ -139,7 +160,8 @@ impl Sim {
         let (node, knowledge) =
             (&self.nodes[&target.node], &self.nodes[&by].bridge.as_ref().unwrap().knowledge);
         let has_rebooted = self.has_rebooted_since(target);
-        // The wait is granted once for each failure, and can have begun before it.
+        // The wait is granted once while the node has any failure, and can have begun before that.
+        let failed_at = knowledge.awaited_since[&target.node];
         let mut arrivals = knowledge
             .arrivals
             .iter()

@@ -145,8 +145,8 @@ impl Sim {
         let mut rng = Rng::new(seed);
         let count = 2 + rng.below(4) as u32;
         let votes = Votes::random(count, &mut rng);
-        // `FencePolicy::Wait` relies on there being only one quorum at a time.
-        let fence = if votes.waits_for_all() || rng.chance(50) {
+        // `FencePolicy::Wait` relies on there being only one quorum at a time, even if a node is frozen.
+        let fence = if count == 2 || votes.waits_for_all() || rng.chance(50) {
             FencePolicy::Confirm
         } else {
             FencePolicy::Wait(Duration::from_secs(10))

@@ -53,9 +53,9 @@ impl Votes {
         matches!(self.option, QuorumOption::TwoNode | QuorumOption::LastManStanding)
     }
 
-    /// Whether `nodes` are a quorum. `is_largest` says whether a quorum device would choose them.
-    pub(crate) fn is_quorum(&self, nodes: &BTreeSet<u32>, expected: u32, is_largest: bool) -> bool {
-        let device = u32::from(self.option == QuorumOption::Device && is_largest);
+    /// Whether `nodes` are a quorum. `has_device` says whether a quorum device would vote for them.
+    pub(crate) fn is_quorum(&self, nodes: &BTreeSet<u32>, expected: u32, has_device: bool) -> bool {
+        let device = u32::from(self.option == QuorumOption::Device && has_device);
         self.option == QuorumOption::TwoNode || (self.sum(nodes) + device) * 2 > expected
     }
 }

@@ -68,9 +68,21 @@ impl Sim {
 
     /// Records that the bridge on `by` knows of a fence that has hit these members.
     pub(crate) fn observe_fence_of_members(&mut self, members: &BTreeSet<Incarnation>, by: u32) {
+        let members = members & &self.was_up;
         if let Some(bridge) = &mut self.node(by).bridge {
             bridge.witness.fenced.extend(members);
         }
+    }
+
+    /// Whether `member` is fenced from its storage, but no bridge that has seen that or its failure is left in the ring
+    /// of `node`.
+    pub(crate) fn is_fenced_without_witness(&self, member: Incarnation, node: u32) -> bool {
+        let mut bridges =
+            self.engine.nodes[&node].ring_nodes.iter().filter_map(|other| self.nodes[other].bridge.as_ref());
+        self.is_fenced(member.node)
+            && !bridges.any(|bridge| {
+                bridge.witness.fenced.contains(&member) || bridge.witness.failed.contains_key(&member)
+            })
     }
 
     pub(crate) fn check_give_up(&mut self, member: Incarnation, reason: Reason) {
@@ -107,7 +119,10 @@ impl Sim {
                 }
             }
         }
-        self.node(node).bridge.as_mut().unwrap().witness.known_members = members;
+
+        let bridge = self.node(node).bridge.as_mut().unwrap();
+        bridge.witness.known_members = members;
+        bridge.knowledge.is_checking = false;
     }
 
     /// Checks that a node does not come up while a peer has long been awaiting its fence in any region.

@@ -6,14 +6,20 @@ use uo2cb_core::Instant;
 
 use super::{FENCE_RETENTION_TIME, Group, LINK_RETRY_INTERVAL, Link, LinkState, Phase};
 use crate::membership::message::MAX_INCARNATIONS;
-use crate::membership::{Action, FencePolicy, Incarnation, Message, Note, Reason, ReportedLink, View};
+use crate::membership::{
+    Action, Admission, FencePolicy, Incarnation, Message, Note, Reason, ReportedLink, View,
+};
 
 impl Group {
     pub(super) fn decide(&mut self, now: Instant) {
         match self.phase {
             Phase::Joining | Phase::Up => {}
             // A member that has joined since this node's fence would link it again. Only a lease needs the view.
-            Phase::Ending(Some(Reason::MissedRing)) if self.lease.is_none() => return,
+            Phase::Ending(Some(Reason::NoQuorum | Reason::SeenFailing(_) | Reason::SeenFenced(_)))
+                if self.lease.is_none() =>
+            {
+                return;
+            }
             // Any other departing node still sends its view, because in a new ring the other members wait for every
             // view.
             Phase::Ending(_) => {
@@ -23,7 +29,7 @@ impl Group {
             Phase::Ended(_) => return,
         }
 
-        if self.is_lease_expired(now) && self.links.contains_key(&self.own.node) {
+        if self.is_lease_expired(now) && self.has_own_link() {
             self.begin_departure(Some(self.lease_expiry_reason()));
             return;
         }
@@ -33,7 +39,7 @@ impl Group {
             .retain(|one, at| now < at.after(FENCE_RETENTION_TIME) || self.awaiting_fence.contains_key(one));
         let Some((_, quorate)) = self.ring() else { return };
         if !quorate {
-            self.on_no_quorum(Reason::NoQuorum);
+            self.on_no_quorum();
             return;
         }
 
@@ -41,12 +47,16 @@ impl Group {
             self.stable_since = Some(now);
         }
         self.detect_deaths(now);
+        if self.is_doubt_new && self.has_established_views() {
+            self.restart_waits(now);
+        }
         self.remove_links();
         self.retry_links(now);
         if self.has_all_views() {
             self.forget_dead();
             self.link_peers();
             self.link_self(now);
+            self.resolve_doubt();
         }
 
         self.send_view();
@@ -65,16 +75,24 @@ impl Group {
         if engine_silent { Reason::Silent } else { Reason::Unheard }
     }
 
-    pub(super) fn on_no_quorum(&mut self, reason: Reason) {
-        self.stable_since = None;
-        if self.links.contains_key(&self.own.node) {
-            self.begin_departure(Some(reason));
+    pub(super) fn on_no_quorum(&mut self) {
+        if self.has_own_link() {
+            self.begin_departure(Some(Reason::NoQuorum));
+        } else {
+            self.restart_join();
+        }
+    }
+
+    /// Removes the links of a joining node that has lost track of the others. No local process uses those links,
+    /// because this node has not linked itself.
+    pub(super) fn restart_join(&mut self) {
+        if !self.is_active() {
             return;
         }
+        self.stable_since = None;
+        self.admission = Admission::Pending;
 
-        // Without quorum, this node cannot track the other nodes, so remove their links. No local process uses
-        // those links, because this node has not linked itself. A fenced incarnation stays dead, because a fence of
-        // its storage does not keep it from returning.
+        // A fenced incarnation stays dead, because a fence of its storage does not keep it from returning.
         self.dead.retain(|incarnation| self.fenced.contains_key(incarnation));
         self.may_have_unknown_members |= !self.links.is_empty();
         for (node, link) in std::mem::take(&mut self.links) {
@@ -97,6 +115,19 @@ impl Group {
         }
     }
 
+    /// Starts the [`FencePolicy::Wait`] time anew for each dead incarnation that may have renewed its lease in a ring
+    /// that this node has missed. One that is gone from a node in the ring has lost its link, and is not waited for
+    /// again, or a node that crashes in a loop would stay linked.
+    fn restart_waits(&mut self, now: Instant) {
+        self.is_doubt_new = false;
+        let members: Vec<_> = self.member_incarnations().map(|(_, incarnation)| incarnation).collect();
+        for link in self.links.values_mut() {
+            if members.contains(&link.incarnation) || !self.nodes.contains(&link.incarnation.node) {
+                link.dead_since = link.dead_since.and(Some(now));
+            }
+        }
+    }
+
     fn remove_links(&mut self) {
         // The views of members that are up can also prove a fence. If such a view has no link for a dead
         // incarnation, the incarnation counts as fenced. The view's sender may have learned of the fence
@@ -106,7 +137,7 @@ impl Group {
 
         // Measure the `FencePolicy::Wait` time up to the last lease renewal, not up to now. This node may have been
         // partitioned since the renewal, and a partitioned node cannot conclude that other nodes are gone.
-        let lease_start = self.lease.map(|lease| lease.renewed_at());
+        let lease_start = self.lease.filter(|_| !self.is_doubt_new).map(|lease| lease.renewed_at());
         let is_fenced = |incarnation: Incarnation, since: Instant| {
             let waited = match (self.fence, lease_start) {
                 (FencePolicy::Wait(time), Some(lease_start)) => lease_start >= since.after(time),
@@ -198,8 +229,9 @@ impl Group {
     /// Creates this node's own link. That happens last, when all other members have linked this node and no
     /// fence is outstanding.
     fn link_self(&mut self, now: Instant) {
-        let waits =
-            !self.waits_for().is_empty() || self.links.values().any(|link| link.state != LinkState::Created);
+        let waits = self.admission != Admission::Granted
+            || !self.waits_for().is_empty()
+            || self.links.values().any(|link| link.state != LinkState::Created);
         // This node must not link itself if its lease has expired. The check is needed here, because `decide`
         // checks the lease only after this node has its own link.
         let lease_expired = self.is_lease_expired(now);
@@ -213,6 +245,16 @@ impl Group {
         }
 
         self.link(self.incarnation, self.own.pid);
+    }
+
+    /// Lets this node vouch again once a member that does has linked it, and has no link that this node lacks.
+    fn resolve_doubt(&mut self) {
+        let vouches =
+            |view: &View| self.is_up_in(view) && view.links.iter().all(|(one, _)| self.has_linked(*one));
+        if self.is_in_doubt && self.views_of_up().any(vouches) {
+            self.is_in_doubt = false;
+            self.view_dirty = true;
+        }
     }
 
     /// Whether unknown nodes may still be up. This node gives such nodes the `FencePolicy::Wait` time to give up
@@ -245,6 +287,7 @@ impl Group {
 
         let link_status = |link: &Link| match (link.dead_since, link.state) {
             (Some(_), _) => ReportedLink::Unfenced,
+            (None, _) if self.is_in_doubt && link.incarnation == self.incarnation => ReportedLink::Asked,
             (None, LinkState::Created) => ReportedLink::Up,
             (None, LinkState::Requested | LinkState::Failed(_)) => ReportedLink::Asked,
         };

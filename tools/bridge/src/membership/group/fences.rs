@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 
 use uo2cb_core::Instant;
 
-use super::{Group, Phase};
+use super::{Group, Link};
 use crate::membership::message::MAX_INCARNATIONS;
-use crate::membership::{Departure, Incarnation, Member};
+use crate::membership::{Departure, Incarnation, Member, Ring};
 
 impl Group {
     /// Records a fence confirmation, and returns whether it applies to `incarnation`. `dead` says whether the
@@ -63,7 +63,7 @@ impl Group {
         }
     }
 
-    fn has_linked(&self, incarnation: Incarnation) -> bool {
+    pub(super) fn has_linked(&self, incarnation: Incarnation) -> bool {
         self.links.get(&incarnation.node).is_some_and(|link| link.incarnation == incarnation)
     }
 
@@ -89,9 +89,21 @@ impl Group {
 
     /// The incarnations whose fence the driver should request.
     pub fn required_fences(&self) -> impl Iterator<Item = Incarnation> {
-        let is_active = matches!(self.phase, Phase::Joining | Phase::Up);
         let dead = self.unfenced().chain(self.unfenced_elsewhere());
-        dead.filter(move |incarnation| is_active && !self.fenced.contains_key(incarnation))
+        dead.filter(|incarnation| self.is_active() && !self.fenced.contains_key(incarnation))
+    }
+
+    pub(crate) fn linked_incarnations(&self) -> impl Iterator<Item = Incarnation> {
+        self.links.values().map(|link| link.incarnation)
+    }
+
+    /// The linked incarnations that may turn out to have failed, once this group has caught up with `ring`.
+    pub(crate) fn unverified_links(&self, ring: Option<Ring>) -> impl Iterator<Item = Incarnation> {
+        let is_verified = move |link: &Link| {
+            self.ring == ring && self.member_incarnations().any(|(_, one)| one == link.incarnation)
+        };
+        let unverified = self.links.values().filter(move |link| self.is_active() && !is_verified(link));
+        unverified.map(|link| link.incarnation)
     }
 
     fn was_fenced_before(&self, incarnation: Incarnation) -> bool {

@@ -5,7 +5,7 @@ use uo2cb_core::Instant;
 use super::{Group, LINK_RETRY_INTERVAL, LinkState, Phase};
 use crate::membership::message::MAX_INCARNATIONS;
 use crate::membership::{
-    Action, Departure, Incarnation, Input, Member, Message, Note, Reason, ReportedLink, Ring, View,
+    Action, Admission, Departure, Incarnation, Input, Member, Message, Note, Reason, ReportedLink, Ring, View,
 };
 
 impl Group {
@@ -29,10 +29,17 @@ impl Group {
             }
             Input::MissedRing => {
                 self.quorum = None;
-                if matches!(self.phase, Phase::Joining | Phase::Up) {
-                    self.on_no_quorum(Reason::MissedRing);
-                }
+                self.on_missed_ring();
             }
+            Input::LostQuorum => {
+                self.quorum = None;
+                self.on_no_quorum();
+            }
+            Input::SeenFailing(incarnation, by) => {
+                self.on_testimony(incarnation, by, Reason::SeenFailing(by))
+            }
+            Input::SeenFenced(incarnation, by) => self.on_testimony(incarnation, by, Reason::SeenFenced(by)),
+            Input::Admission(admission) => self.admission = admission,
             Input::Quorum(ring, quorate) => self.quorum = Some((ring, quorate)),
             Input::Message(from, message) => self.on_message(now, from, message),
             Input::Outsiders(nodes) => (self.outsiders, self.are_outsiders_current) = (nodes, true),
@@ -45,9 +52,11 @@ impl Group {
                     }
                 }
             }
-            Input::Ended(incarnation) => {
+            Input::Ended(incarnation) | Input::FenceRecorded(incarnation) => {
                 if self.record_fence(incarnation, true, now) {
-                    self.actions.push_back(Action::Note(Note::Ended(incarnation.node)));
+                    if matches!(input, Input::Ended(_)) {
+                        self.actions.push_back(Action::Note(Note::Ended(incarnation.node)));
+                    }
                     self.actions.push_back(Action::Send(Message::Fenced(incarnation, true)));
                 }
             }
@@ -66,6 +75,23 @@ impl Group {
         }
 
         self.decide(now);
+    }
+
+    fn on_missed_ring(&mut self) {
+        if self.has_own_link() {
+            self.is_in_doubt = true;
+            self.is_doubt_new = true;
+            self.view_dirty = true;
+        } else {
+            self.restart_join();
+        }
+    }
+
+    /// Handles a statement of the bridge on `by` that `incarnation` is over. An evicted join is repeated.
+    fn on_testimony(&mut self, incarnation: Incarnation, by: u32, reason: Reason) {
+        if incarnation == self.incarnation {
+            self.begin_departure(Some(if self.has_own_link() { reason } else { Reason::Evicted(by) }));
+        }
     }
 
     /// Records that members have died. Call this before their views are discarded.
@@ -138,6 +164,7 @@ impl Group {
         self.never_separated = same_ring.map(|(member, _)| member).collect();
 
         self.ring = Some(ring);
+        self.admission = Admission::Pending;
         self.nodes = nodes.into_iter().collect();
         self.view_dirty = true;
     }

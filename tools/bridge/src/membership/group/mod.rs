@@ -11,7 +11,7 @@ use std::time::Duration;
 use uo2cb_core::Instant;
 
 use super::lease::Lease;
-use super::{Action, Departure, FencePolicy, Incarnation, Member, Note, Reason, Ring, View};
+use super::{Action, Admission, Departure, FencePolicy, Incarnation, Member, Note, Reason, Ring, View};
 
 const LINK_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a fence confirmation is kept, in case the cluster engine has not yet detected the node's failure.
@@ -56,6 +56,11 @@ pub struct Group {
     awaiting_fence: BTreeMap<Incarnation, Instant>,
     /// Whether a node may have been up recently although this node has no link for it.
     may_have_unknown_members: bool,
+    /// Whether this node has stayed up although it may have missed a quorate ring, so that its links may be incomplete.
+    is_in_doubt: bool,
+    /// Whether that has happened since the last decision with all views.
+    is_doubt_new: bool,
+    admission: Admission,
     /// The last [`Input::Outsiders`](super::Input::Outsiders).
     outsiders: BTreeSet<u32>,
     /// Whether `outsiders` is newer than the last change of the group or the ring.
@@ -136,6 +141,9 @@ impl Group {
             fenced: BTreeMap::new(),
             awaiting_fence: BTreeMap::new(),
             may_have_unknown_members: false,
+            is_in_doubt: false,
+            is_doubt_new: false,
+            admission: Admission::Pending,
             outsiders: BTreeSet::new(),
             are_outsiders_current: false,
             fenced_outsiders: BTreeSet::new(),
@@ -178,7 +186,7 @@ impl Group {
 
     /// The time at which to call [`handle_timeout`](Self::handle_timeout) next. Any call may change it.
     pub fn poll_timeout(&self) -> Option<Instant> {
-        if matches!(self.phase, Phase::Ending(_) | Phase::Ended(_)) {
+        if !self.is_active() {
             return None;
         }
 
@@ -189,7 +197,7 @@ impl Group {
             _ => None,
         };
         let expiry = match self.lease {
-            Some(lease) if self.links.contains_key(&self.own.node) => Some(lease.expiry()),
+            Some(lease) if self.has_own_link() => Some(lease.expiry()),
             _ => None,
         };
 
@@ -204,7 +212,7 @@ impl Group {
     /// Removes this node's own link and then leaves the group. The removal notifies every local consumer. The
     /// links for other nodes stay, because removing them would declare those nodes dead.
     fn begin_departure(&mut self, reason: Option<Reason>) {
-        if matches!(self.phase, Phase::Ending(_) | Phase::Ended(_)) {
+        if !self.is_active() {
             return;
         }
 
@@ -249,6 +257,20 @@ impl Group {
         self.phase
     }
 
+    /// Whether this node is neither leaving nor out of the group.
+    pub(crate) fn is_active(&self) -> bool {
+        matches!(self.phase, Phase::Joining | Phase::Up)
+    }
+
+    /// The other bridges' last answer to this node's join. `None` once this node has begun to link itself, or to leave.
+    pub(crate) fn admission(&self) -> Option<Admission> {
+        (self.phase == Phase::Joining && !self.has_own_link()).then_some(self.admission)
+    }
+
+    fn has_own_link(&self) -> bool {
+        self.links.contains_key(&self.own.node)
+    }
+
     /// The current ring and whether it is quorate, or `None` while that is unknown.
     pub fn ring(&self) -> Option<(Ring, bool)> {
         self.quorum.filter(|(ring, _)| Some(*ring) == self.ring)
@@ -257,7 +279,7 @@ impl Group {
     /// The end of this node's lease. Unless the lease is renewed, other nodes may evict this node after that
     /// time. Returns `None` with `FencePolicy::Confirm`, which has no lease, or if this node has not linked itself.
     pub fn good_until(&self) -> Option<Instant> {
-        let linked = self.links.contains_key(&self.own.node) || matches!(self.phase, Phase::Ending(_));
+        let linked = self.has_own_link() || matches!(self.phase, Phase::Ending(_));
         if !linked {
             return None;
         }

@@ -34,7 +34,7 @@ impl Bridges {
         self.started += 1;
         let mut roster = Roster::new(member(node), Some(self.boot), self.started << 32, at_ms(0));
         roster.handle(at_ms(0), &ring(self.ring.0, &self.ring.1));
-        roster.on_quorum_report(at_ms(0), &self.quorum_report(true, &[]), self.size as usize);
+        roster.on_quorum_report(at_ms(0), &self.quorum_report(true, &[]));
         self.rosters.insert(node, roster);
         self.notify(&members(&self.present(), &[], &[(node, false)]));
     }
@@ -61,7 +61,7 @@ impl Bridges {
     pub(super) fn report_quorum(&mut self, quorate: bool, arrived: &[u32]) {
         let report = self.quorum_report(quorate, arrived);
         for roster in self.rosters.values_mut() {
-            roster.on_quorum_report(at_ms(0), &report, self.size as usize);
+            roster.on_quorum_report(at_ms(0), &report);
         }
         self.exchange();
     }
@@ -99,12 +99,64 @@ impl Bridges {
         self.rosters.get_mut(&1).unwrap()
     }
 
-    pub(super) fn continue_join(&mut self, group: &mut Group) -> Vec<u32> {
-        self.exchange();
-        while let Some(input) = self.local().advise("R", group) {
-            feed(group, 0, input);
+    /// Lets the roster on `node` advise its only group, until the bridges have nothing more to say.
+    pub(super) fn advise(&mut self, node: u32, group: &mut Group) {
+        loop {
+            self.rosters.get_mut(&node).unwrap().observe(&[("R".into(), group)]);
             self.exchange();
+
+            let inputs = self.rosters.get_mut(&node).unwrap().advise("R", group);
+            if inputs.is_empty() {
+                return;
+            }
+            for input in inputs {
+                feed(group, 0, input);
+            }
         }
+    }
+
+    /// Makes node 1 the only member of R.
+    pub(super) fn join(&mut self) -> Group {
+        let mut group = self.new_group();
+        assert_eq!(self.continue_join(&mut group), [0; 0]);
+        self.inputs(1);
+        group
+    }
+
+    /// What the roster on `node` has to tell all its regions.
+    pub(super) fn inputs(&mut self, node: u32) -> Vec<Input> {
+        std::iter::from_fn(|| self.rosters.get_mut(&node).unwrap().poll_group_input()).collect()
+    }
+
+    /// Returns a group on `node` that awaits the fence of `failed`, and lets that node's roster know.
+    pub(super) fn await_fence(&mut self, node: u32, failed: Incarnation) -> Group {
+        let (own, other) = (member(node), Member { node: failed.node, pid: 9 });
+        let mut group = Group::new(own, 1, FencePolicy::Confirm, at_ms(0));
+        let links = vec![(failed, ReportedLink::Up)];
+        let view = View {
+            ring: self.ring.0,
+            number: failed.number,
+            fence: FencePolicy::Confirm,
+            links,
+            dead: vec![],
+        };
+        for input in [
+            ring(self.ring.0, &self.ring.1),
+            Input::Quorum(self.ring.0, true),
+            Input::Members { members: vec![own, other], left: vec![], joined: vec![] },
+            Input::Message(other, Message::View(view)),
+            Input::Members { members: vec![own], left: vec![(other, Departure::Died)], joined: vec![] },
+        ] {
+            group.handle(at_ms(0), input);
+        }
+
+        self.rosters.get_mut(&node).unwrap().observe(&[("S".into(), &group)]);
+        self.exchange();
+        group
+    }
+
+    pub(super) fn continue_join(&mut self, group: &mut Group) -> Vec<u32> {
+        self.advise(1, group);
 
         let outsiders: Vec<_> = group.outsiders().collect();
         assert_eq!(group.phase() == Phase::Up, outsiders.is_empty());
@@ -113,7 +165,8 @@ impl Bridges {
 
     pub(super) fn new_group(&self) -> Group {
         let mut group = Group::new(member(1), incarnation(1).number, FencePolicy::Confirm, at_ms(0));
-        form_ring(&mut group, 0, self.ring.0, &self.ring.1);
+        feed(&mut group, 0, ring(self.ring.0, &self.ring.1));
+        feed(&mut group, 0, Input::Quorum(self.ring.0, true));
         feed(&mut group, 0, members(&[1], &[], &[(1, false)]));
         group
     }

@@ -15,7 +15,7 @@ fn first_due_second(
         let now = at_ms(second * 1000);
         if second % period == 0 {
             let report = QuorumReport { ring: R1, is_quorate: true, nodes: vec![1, 2, 3], arrived: vec![3] };
-            roster.on_quorum_report(now, &report, 3);
+            roster.on_quorum_report(now, &report);
         }
         is_due(roster, now).contains(&3)
     })

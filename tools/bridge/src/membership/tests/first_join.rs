@@ -29,8 +29,9 @@ fn a_restarted_bridge_blocks_the_join_while_its_node_uses_the_region() {
     // The answers that node 1 already has are now out of date.
     bridges.users.push(3);
     let mut group = bridges.new_group();
-    let input = bridges.local().advise("R", &group).unwrap();
-    assert_eq!(feed(&mut group, 0, input), []);
+    for input in bridges.local().advise("R", &group) {
+        assert_eq!(feed(&mut group, 0, input), []);
+    }
 
     assert_eq!(bridges.continue_join(&mut group), [3]);
     assert_eq!(bridges.local().absences().count(), 0);
@@ -98,7 +99,7 @@ fn a_bridge_that_has_had_quorum_elsewhere_refutes_a_clean_stop() {
             nodes: vec![2, 3],
             arrived: vec![],
         };
-        other.on_quorum_report(at_ms(0), &elsewhere, 3);
+        other.on_quorum_report(at_ms(0), &elsewhere);
         bridges.rosters.insert(2, other);
         bridges.notify(&members(&[1, 2], &[], &[(2, true)]));
         bridges.form_ring(&[1, 2], true);
@@ -176,8 +177,7 @@ fn a_failed_member_needs_no_fence_only_after_a_reboot_that_leaves_the_region_unu
         bridges.start(3);
         let group = joining_after_failure(failed).with_peer_fencing();
 
-        let expected = has_ended.then_some(Input::Ended(failed));
-        assert_eq!(bridges.local().advise("R", &group), expected);
+        assert_eq!(bridges.local().advise("R", &group).contains(&Input::Ended(failed)), has_ended);
     }
 }
 
@@ -187,10 +187,10 @@ fn only_a_bridge_that_would_fence_the_node_accepts_its_reboot() {
     let before_reboot = |node| Incarnation { node, number: Boot(1).incarnation_number(7) };
 
     let without_option = joining_after_failure(before_reboot(3));
-    assert_eq!(bridges.local().advise("R", &without_option), None);
+    assert!(!bridges.local().advise("R", &without_option).contains(&Input::Ended(before_reboot(3))));
 
     let rebooted = joining_after_failure(before_reboot(1)).with_peer_fencing();
-    assert_eq!(bridges.local().advise("R", &rebooted), None);
+    assert!(!bridges.local().advise("R", &rebooted).contains(&Input::Ended(before_reboot(1))));
 }
 
 #[test]
@@ -205,8 +205,8 @@ fn a_node_stops_waiting_for_its_own_fence_when_the_last_member_leaves() {
 }
 
 #[test]
-fn a_report_of_version_2_1_0_is_understood() {
-    let report = r#"{"question":1,"answers":[1],"regions":["R"],"idle":[3],"boot":7,"first_quorum":4,"clean_leaves":[9]}"#;
+fn a_report_of_version_2_2_0_is_understood() {
+    let report = r#"{"question":1,"answers":[1],"regions":["R"],"idle":[3],"boot":7,"presence":{"1":{"since":4,"was_absent":false}}}"#;
     let mut bridges = Bridges::new(&[1, 2], &[1, 2]);
 
     bridges.local().on_report(at_ms(0), member(2), serde_json::from_str(report).unwrap());

@@ -1,5 +1,6 @@
 //! Fixtures for the tests of the membership protocol. Node 1 is the local node.
 
+mod admission;
 mod bridges;
 mod encoding;
 mod fence_confirmation;
@@ -10,6 +11,7 @@ mod leaving;
 mod missed_rings;
 mod partitions;
 mod peer_fencing;
+mod recorded_fences;
 
 use std::time::Duration;
 
@@ -113,6 +115,7 @@ fn ring(ring: Ring, nodes: &[u32]) -> Input {
 fn form_ring(group: &mut Group, now: u64, next: Ring, nodes: &[u32]) {
     feed(group, now, ring(next, nodes));
     feed(group, now, Input::Quorum(next, true));
+    feed(group, now, Input::Admission(Admission::Granted));
 }
 
 fn drop_node(group: &mut Group, now: u64, next: Ring, nodes: &[u32], gone: u32) {

@@ -48,6 +48,7 @@ fn first_view_delivered_wins_after_two_node_partition() {
             group.handle(at_ms(0), Input::Ring { ring: R1, nodes: vec![1, 2], whole: true });
             group.handle(at_ms(0), Input::Quorum(R1, true));
             group.handle(at_ms(0), members(&[1, 2], &[], &[(own, false)]));
+            group.handle(at_ms(0), Input::Admission(Admission::Granted));
             group.handle(at_ms(0), Input::Outsiders([].into()));
             group
         }));
@@ -123,18 +124,23 @@ fn stale_view_does_not_confirm_a_fence() {
     assert!(group.waits_for().contains(&4));
 }
 
-/// During a pause of node 1, the dead node 3 may have been up in a ring with node 2. The wait for it must not expire.
+/// During a pause of node 1, the dead node 3 may have renewed its lease in a ring with node 2. Only if node 3 is back
+/// without that incarnation does the first wait suffice.
 #[test]
 fn wait_for_dead_node_does_not_outlast_a_missed_ring() {
-    let mut group = three_up(WAIT);
-    drop_node(&mut group, 1000, R2, &[1, 2], 3);
-    feed(&mut group, 1000, with_fence(WAIT, unfenced(view(2, R2, &[1, 2], &[3]), 3)));
-    feed(&mut group, 9000, members(&[1], &[(2, Departure::NodeDown)], &[]));
+    for (nodes, end) in [(&[1, 2][..], 19_000), (&[1, 2, 3], 11_000)] {
+        let mut group = three_up(WAIT);
+        drop_node(&mut group, 1000, R2, &[1, 2], 3);
+        feed(&mut group, 9000, members(&[1], &[(2, Departure::NodeDown)], &[]));
 
-    let actions = feed(&mut group, 9000, Input::MissedRing);
+        feed(&mut group, 9000, Input::MissedRing);
+        form_ring(&mut group, 9000, R3, nodes);
 
-    assert!(!actions.contains(&Action::Unlink(3)), "{actions:?}");
-    assert_eq!(group.phase(), Phase::Ended(Some(Reason::MissedRing)));
+        run(&mut group, 9000, end);
+        assert!(group.unfenced().any(|dead| dead == incarnation(3)), "{nodes:?}");
+        run(&mut group, end, end + 1500);
+        assert!(group.unfenced().all(|dead| dead != incarnation(3)), "{nodes:?}");
+    }
 }
 
 /// Node 3 returns from a partition, unaware that it was evicted. The wait time has passed, so its link is
