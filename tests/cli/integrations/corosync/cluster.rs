@@ -66,6 +66,11 @@ impl Cluster {
         }
     }
 
+    pub(crate) fn wait_for_corosync(&mut self, node: usize) {
+        let query = "corosync-cfgtool -s >/dev/null 2>&1 && echo ready";
+        until_every(QUORUM_POLL_INTERVAL, "Corosync has started", || self.on(node, query) == "ready");
+    }
+
     fn write_corosync_conf(&self) {
         // The timeouts are in milliseconds. They are longer for an ordinary user, whose Corosync and lab
         // switch may be starved of CPU for seconds. As root, those processes have real-time priority.

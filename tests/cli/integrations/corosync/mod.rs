@@ -10,6 +10,8 @@ mod first_join;
 mod leaving;
 mod needless_fences;
 mod two_nodes;
+mod two_regions;
+mod witnesses;
 
 use std::process::Command;
 
