@@ -21,6 +21,8 @@ fn start_apart() -> Cluster {
     for node in [2, 3] {
         cluster.wait_for_corosync(node);
         cluster.start_bridge(node);
+    }
+    for node in [2, 3] {
         cluster.wait_for_status(node, "n1 may still use the region");
     }
     cluster
