@@ -189,7 +189,7 @@ impl FenceConfirmation {
     fn rejection_message(&self, has_rejoined: bool, is_in_node_list: bool) -> String {
         let name = &self.name;
         if has_rejoined {
-            format!("{name} has rejoined since it was last fenced; if it fails again, fence it again")
+            format!("{name} has rejoined, so this confirmation is ignored; if it fails again, fence it again")
         } else if !is_in_node_list {
             format!("{name}: no such node in the Corosync nodelist")
         } else {

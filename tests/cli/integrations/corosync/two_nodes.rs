@@ -28,6 +28,14 @@ fn partition_and_heal(cluster: &mut Cluster) {
     cluster.lab_command("heal");
 }
 
+/// The node whose view is delivered first learns from the second view that both await a fence.
+fn wait_for_both_views(cluster: &mut Cluster) {
+    until_every(POLL_INTERVAL, "both views have been delivered", || {
+        let statuses = [1, 2].map(|node| cluster.on(node, "uo2cb bridge status --json"));
+        statuses.iter().any(|status| status.contains(r#""unfenced":["n1","n2"]"#))
+    });
+}
+
 #[test]
 #[ignore = "cluster tier: needs Corosync"]
 fn with_fence_peer_the_fence_decides_which_node_survives() {
@@ -35,11 +43,7 @@ fn with_fence_peer_the_fence_decides_which_node_survives() {
 
     for (survivor, victim) in [(1, 2), (2, 1)] {
         partition_and_heal(&mut cluster);
-        // The node whose view is delivered first learns from the second view that both await a fence.
-        until_every(POLL_INTERVAL, "both views have been delivered", || {
-            let statuses = [1, 2].map(|node| cluster.on(node, "uo2cb bridge status --json"));
-            statuses.iter().any(|status| status.contains(r#""unfenced":["n1","n2"]"#))
-        });
+        wait_for_both_views(&mut cluster);
         for node in [1, 2] {
             assert_eq!(cluster.links(node), "n1 n2");
         }
@@ -54,6 +58,22 @@ fn with_fence_peer_the_fence_decides_which_node_survives() {
         cluster.clear_log(1);
         cluster.clear_log(2);
     }
+}
+
+#[test]
+#[ignore = "cluster tier: needs Corosync"]
+fn a_fence_that_ends_after_the_merge_also_ends_a_region_of_the_victim_alone() {
+    let mut cluster = start_cluster("confirm --fence-peer ./fence");
+    cluster.on(2, "mkdir /sys/kernel/config/cluster/c/heartbeat/S");
+    assert_eq!(cluster.on(2, "uo2cb bridge join S 2>&1"), "");
+
+    cluster.lab_command("partition 2");
+    cluster.wait_for_log(1, "fencing n2");
+    cluster.lab_command("heal");
+    wait_for_both_views(&mut cluster);
+    fs::write(cluster.labs.path("fenced-n2"), "").unwrap();
+
+    cluster.wait_for_log(2, "S: gave up the region: n1 reports that this node has been fenced");
 }
 
 /// A script can wait for the node that gives up its regions, and then fence it.

@@ -99,6 +99,10 @@ impl Bridge {
         self.report.as_ref().filter(|report| report.answers.contains(&question))
     }
 
+    fn may_share_boot_with(&self, member: Incarnation) -> bool {
+        self.report.as_ref().and_then(|report| report.boot).is_none_or(|boot| !member.is_outside(boot))
+    }
+
     /// The bridge's answer, if it says that its node does not use `region`.
     fn disclaimer(&self, question: u64, region: &str) -> Option<&Report> {
         self.answer(question).filter(|report| report.testimony.is_fenced || !report.regions.contains(region))
@@ -371,11 +375,9 @@ impl Roster {
     /// have started after the fence, or may still refute a confirmation that nobody has waited for.
     fn is_surely_fenced(&self, node: u32) -> bool {
         let Some(bridge) = self.bridges_of(node).next() else { return true };
-        let Some(report) = &bridge.report else { return false };
 
-        let is_of_this_boot = |failed: &Incarnation| report.boot.is_none_or(|boot| !failed.is_outside(boot));
-        self.outsiders.contains(&node)
-            || self.awaited().iter().any(|one| one.node == node && is_of_this_boot(one))
+        bridge.report.is_some() && self.outsiders.contains(&node)
+            || self.awaited().iter().any(|failed| failed.node == node && bridge.may_share_boot_with(*failed))
     }
 
     /// Records a fence for all regions and bridges. `ends_memberships` extends it from the failures that are known to
@@ -398,15 +400,21 @@ impl Roster {
         self.idle.insert(node);
     }
 
-    /// Records the fence for exactly this [absence](Self::absence_of). Returns false if that has ended.
+    /// Records the fence of an awaited member, or of exactly this [absence](Self::absence_of). Returns true if that ends
+    /// the absence.
     pub fn confirm_fence(&mut self, now: Instant, incarnation: Incarnation) -> bool {
-        let applies =
-            self.absence_of(now, incarnation.node).is_some_and(|absence| absence.incarnation == incarnation);
-        if applies {
-            self.record_fence(now, incarnation.node, true);
+        let node = incarnation.node;
+        let ends_absence =
+            self.absence_of(now, node).is_some_and(|absence| absence.incarnation == incarnation);
+        // A node that returns while it is being fenced has ended its absence, but cannot have joined anything since.
+        let has_returned = self.awaited().contains(&incarnation)
+            && self.bridges_of(node).any(|bridge| bridge.may_share_boot_with(incarnation));
+
+        if ends_absence || has_returned {
+            self.record_fence(now, node, true);
             self.update(now);
         }
-        applies
+        ends_absence
     }
 
     /// Records the fences of `nodes` while the ring has no quorum. They count once it has.

@@ -251,8 +251,14 @@ impl Sim {
 
         if self.nodes[&by].fences_peers {
             self.confirmed.insert(target);
-            if is_done && absence.is_none_or(|(absence, bridge)| self.confirm_absence(absence, bridge)) {
-                self.observe_confirmed_fence(target, by);
+            if is_done {
+                let id = self.nodes[&by].bridge.as_ref().unwrap().id;
+                self.confirm_to_roster(target, id);
+                let ends_absence =
+                    absence.is_none_or(|(absence, bridge)| self.confirm_to_roster(absence, bridge));
+                if ends_absence || self.engine.nodes[&by].ring_nodes.contains(&target.node) {
+                    self.observe_confirmed_fence(target, by);
+                }
             }
             self.call(receiver, Event::Input(receiver, Input::Fenced(target.node)));
         } else if !self.delays_confirmation(target, receiver) {
@@ -304,10 +310,10 @@ impl Sim {
         }
     }
 
-    /// Tells the bridge `by` that a fence has ended this absence. Returns false if the absence had ended before.
-    fn confirm_absence(&mut self, absence: Incarnation, by: Incarnation) -> bool {
+    /// Tells the bridge `by` that a fence has ended this member or absence. Returns true if that ends an absence.
+    fn confirm_to_roster(&mut self, fenced: Incarnation, by: Incarnation) -> bool {
         let now = instant(self.now);
-        self.bridge(by).is_some_and(|bridge| bridge.roster.confirm_fence(now, absence))
+        self.bridge(by).is_some_and(|bridge| bridge.roster.confirm_fence(now, fenced))
     }
 
     /// The request is canceled if the node no longer blocks a join, or has a new bridge.
@@ -318,7 +324,7 @@ impl Sim {
         let groups = bridge.memberships.values().map(|membership| &membership.group);
         let blocked: Vec<_> =
             groups.filter(|group| group.outsiders().any(|one| one == node)).map(Group::incarnation).collect();
-        if self.is_fenced(by.node) || blocked.is_empty() || !self.confirm_absence(absence, by) {
+        if self.is_fenced(by.node) || blocked.is_empty() || !self.confirm_to_roster(absence, by) {
             return;
         }
 

@@ -243,7 +243,7 @@ impl Group {
         if !self.dead.contains(&sender) {
             // The sender is alive and not considered dead, so no fence will come.
             self.awaiting_fence.remove(&sender);
-            if was_fenced {
+            if was_fenced && from != self.own {
                 self.actions.push_back(Action::Note(Note::Alive(from.node)));
             }
         }
