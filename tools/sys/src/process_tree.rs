@@ -6,7 +6,7 @@ use std::{fs, io, iter, thread};
 
 use rustix::io::Errno;
 use rustix::ioctl::{Opcode, Updater, ioctl, opcode};
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::{Pid, Signal, getpid, kill_process};
 use rustix::thread::{UnshareFlags, unshare_unsafe};
 
 use crate::process_handle::ProcessHandle;
@@ -44,13 +44,25 @@ pub fn wait_status(process: &ProcessHandle) -> Option<i32> {
     if result.is_ok() && info.mask & PIDFD_INFO_EXIT != 0 { Some(info.exit_code) } else { zombie_status }
 }
 
+fn all() -> impl Iterator<Item = Pid> {
+    let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
+    entries.filter_map(|entry| Pid::from_raw(entry.file_name().to_str()?.parse().ok()?))
+}
+
+/// Returns the other members of the process group that this process leads.
+pub fn rest_of_group() -> HashSet<Pid> {
+    const STAT_PROCESS_GROUP: usize = 5;
+    let own = getpid();
+    all()
+        .filter(|pid| *pid != own && stat_field(*pid, STAT_PROCESS_GROUP) == Some(own.as_raw_pid().into()))
+        .collect()
+}
+
 /// Returns all descendants of `parents`.
 pub fn descendants(mut parents: Vec<Pid>) -> HashSet<Pid> {
     let mut children: HashMap<Pid, Vec<Pid>> = HashMap::new();
-    for entry in fs::read_dir("/proc").into_iter().flatten().flatten() {
-        let pid = entry.file_name().to_str().and_then(|name| Pid::from_raw(name.parse().ok()?));
-        let Some(pid) = pid else { continue };
-        let Some((_, parent)) = state_and_parent(entry.path()) else { continue };
+    for pid in all() {
+        let Some((_, parent)) = state_and_parent(format!("/proc/{pid}")) else { continue };
         if let Some(parent) = Pid::from_raw(parent) {
             children.entry(parent).or_default().push(pid);
         }

@@ -99,7 +99,7 @@ fn library_refuses_to_start_a_sandbox_beside_other_threads() {
     require_namespaces(User::Current);
 
     let sandbox = Sandbox {
-        trees: TreeSource::Joined,
+        trees: TreeSource::Start { daemon: Box::default(), cluster_conf: None, modules_unloaded: false },
         hostname: None,
         net: Net::Entered,
         boot: BootIdentity::of(std::process::id(), None),

@@ -78,10 +78,8 @@ pub struct Origin {
 }
 
 impl StackLauncher {
-    /// Creates the namespaces that the node's commands share. Call this before any other command, so that the
-    /// namespaces outlive that command. Fails if this host cannot create namespaces, or if the node has just
-    /// exited.
-    pub fn create_namespaces(&self, node: u8) -> io::Result<()> {
+    /// Fails if no command can run on `node`, for example because this host cannot create namespaces.
+    pub(crate) fn try_command(&self, node: u8) -> io::Result<()> {
         if self.vm {
             return Ok(());
         }

@@ -15,6 +15,7 @@
 //!   │        restores the terminal, and exits with the command's status
 //!   └ init   PID 1 of a new PID namespace; creates the other namespaces; serves statfs(2) and /dev/log
 //!     ├ file server   serves /sys, /proc/sys, /dlm and the lists in /proc, which it cannot see itself
+//!     ├ disk server   one for each disk of `--device`
 //!     ├ daemon   `uo2cb mount`, in its own session; absent if the sandbox uses a running daemon
 //!     └ command  in the parent's process group if that is a terminal's foreground group, or else in init's
 //! ```
@@ -33,6 +34,10 @@
 //! detached when their last descriptor is closed. Init never accesses the trees. If it did, its exit would
 //! have to wait for the daemon, which may be paused.
 //!
+//! A lab node has one sandbox for each boot, which has no command of its own ([`Sandbox::hold_on_lab_node`]). Each
+//! [`NodeCommand`] enters it. The file system with its root directory and its private system directories belongs to the
+//! lab, and outlasts the sandbox.
+//!
 //! On a host without namespaces or FUSE, [`Sandbox::run_traced`] uses the ptrace [`fallback`] instead.
 //!
 //! Each module is one job, and imports only from the rows below it:
@@ -43,6 +48,7 @@
 //! | `processes` | The parent, init, the daemon and the command |
 //! | `reset` | `uo2cb reset` |
 //! | `rootfs` | The root directory, with /dev, /etc, /proc, /sys and the replaced programs |
+//! | `leases` | What a command on a lab node adds only for as long as it runs |
 //! | `namespaces` | Creates the namespaces, and finds out whether the host allows that |
 //! | `syscall_filter` | statfs(2), and the system calls that could change the host |
 //! | `disks`, `dlm`, `kernel_modules`, `services` | `--device` and loop devices, /dlm, `modprobe`, and `systemctl` |
@@ -56,6 +62,7 @@ mod dlm;
 pub mod fallback;
 mod file_server;
 mod kernel_modules;
+mod leases;
 pub mod namespaces;
 mod paths;
 mod processes;
@@ -73,6 +80,7 @@ pub use dlm::table as lock_table;
 pub use namespaces::probe::Needs;
 pub use paths::CLUSTER_CONF;
 pub use processes::daemon::UNUSED_FAULT_STATUS;
+pub use processes::node_command::NodeCommand;
 pub use processes::user_command::{command_line, not_started};
 pub use rootfs::etc_overlay::{HOSTNAME, HOSTS, MACHINE_ID};
 pub use rootfs::replacement_programs::run_helper;

@@ -15,10 +15,13 @@ pub(super) const DLM: &str = "/dlm";
 pub(super) const INTERNAL_DIR: &str = "/run/world";
 /// The mount point of the kernel's sysfs. A FUSE overlay covers it and keeps writes from reaching the kernel.
 pub(super) const KERNEL_SYSFS: &str = "/run/world/kernel";
-/// The mount point of the directory in which a lab node stores its /etc settings, so that they outlive the
-/// sandbox. Other sandboxes do not have this mount.
+/// The mount point of [`Sandbox::persistent_etc`](crate::Sandbox::persistent_etc). Only a lab node has this mount.
 pub(super) const PERSISTENT_ETC: &str = "/run/world/kept";
-/// The directory of the values written to /sys and /proc/sys, unless the node belongs to a lab.
+/// The directory with the private system directories. It is on the root's file system, and lasts as long as that does.
+pub(super) const LAYERS: &str = "/run/world/layers";
+/// A file that exists once the sandbox has made its own changes to those directories.
+pub(super) const INSTALLED_MARKER: &str = "/run/world/layers/installed";
+/// The directory of the values written to /sys and /proc/sys.
 pub(super) const WRITTEN_SETTINGS: &str = "/run/world/written";
 /// A file that exists while `uo2cb reset` restores the sandbox's files.
 pub(super) const RESET_MARKER: &str = "/run/world/resetting";
@@ -41,6 +44,11 @@ pub(super) fn empty_mount(path: &str) -> PathBuf {
 
 /// The environment variable through which uo2cb commands in the sandbox find their node.
 pub(super) const RUNTIME_DIR_ENV: (&str, &str) = ("UO2CB_RUNTIME_DIR", RUNTIME_DIR);
+
+/// Whether the private system directories are still those of the host. On a lab node's later boots, they are not.
+pub(super) fn is_first_boot(root: &Path) -> bool {
+    !in_root(root, INSTALLED_MARKER).exists()
+}
 
 /// Translates a path in the sandbox to its location before pivot_root(2), while the new root is still at
 /// `root`.
@@ -70,14 +78,13 @@ pub(crate) fn link_current_system(root: &Path) -> io::Result<()> {
     let target = fs::canonicalize(CURRENT_SYSTEM).ok().filter(|target| !target.starts_with("/run"));
     let Some(target) = target else { return Ok(()) };
     match std::os::unix::fs::symlink(target, in_root(root, CURRENT_SYSTEM)) {
-        // The commands of a lab's node can share their /run.
+        // In the fallback, each command of a lab node does this.
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(()),
         other => other,
     }
 }
 
-/// The directory that holds the state of modules and services. On a lab node, all commands share it until the
-/// node goes down.
+/// The directory that holds the state of modules and services.
 pub(crate) const STATE: &str = "/run/world/state";
 
 /// The top-level directories of the operating system. All others hold the user's data.

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use uo2cb_lan::{GATEWAY, Impairment};
-use uo2cb_protocol::{Fault, FaultKind, FaultTarget, LabNodeState, make};
+use uo2cb_protocol::{Fault, FaultKind, FaultTarget, LabNodeState, SERVICE, host_name, make};
 
 use super::active_faults::Links;
 use super::fault_schedule::Step;
@@ -138,6 +138,16 @@ impl Supervisor {
 
         let target = make!(FaultTarget { node: Some(num) });
         self.journal.record_fault(make!(Fault { kind: FaultKind::Kill, by, target }), incarnation);
+    }
+
+    /// Takes down a node that has reset itself, unless it is already going down.
+    pub(super) fn reset(&mut self, incarnation: Incarnation, how: &str) {
+        if self.nodes.iter().any(|node| node.incarnation() == incarnation && !node.is_signaled()) {
+            let num = incarnation.0;
+            self.journal.log_line(&format!("{} resets itself: {how}", host_name(num)));
+            // The service neither fences nor is fenced.
+            self.kill(incarnation, Some(num).filter(|num| *num != SERVICE));
+        }
     }
 
     /// Starts a clean shutdown of a node.

@@ -17,6 +17,7 @@ mod manual_faults;
 mod network;
 mod node;
 mod node_processes;
+mod node_sandbox;
 mod observer;
 mod outages;
 mod process_node;
@@ -42,7 +43,6 @@ use uo2cb_fast_clock::{FastClock, now, unix_now};
 use uo2cb_process::json_server::{error, reply};
 use uo2cb_protocol::{LabNodeState, SERVICE, Violation, host_name, make};
 use uo2cb_sandbox::fallback::Fallback;
-use uo2cb_sandbox::lock_table;
 use uo2cb_sys::error::CommandError;
 use uo2cb_vm::Snapshot;
 
@@ -83,8 +83,8 @@ enum Event {
     KernelCrashed(Incarnation, String),
     /// A write to the log of this node has failed. The string gives the reason.
     LogFailed(u8, String),
-    /// The shared sandbox of a host has been created, in the boot with this PID.
-    SandboxCreated(u8, u32, io::Result<()>),
+    /// A node has reset itself. The string says how.
+    Reset(Incarnation, String),
     /// A node has received the rule of a fault at an action, or has gone down.
     RuleInstalled,
     Hit(Hit),
@@ -97,10 +97,8 @@ enum Event {
     Observed,
     /// A request from a lab command, with the connection for the reply.
     Request(LabRequest, UnixStream),
-    /// A sandbox on this node has created its first domain in /dlm.
+    /// This node has created its first domain in /dlm.
     LockClient(u8, UnixStream),
-    /// Such a sandbox has exited. The incarnation is its node's, unless that has exited too.
-    LockClientEnded(lock_table::Client, Option<Incarnation>),
     Shutdown(String),
     /// The background work of [`Supervisor::run_while_serving`] has finished.
     WorkDone,
@@ -126,8 +124,6 @@ pub struct Supervisor {
     nodes: Vec<Node>,
     manager: ServiceManager,
     locks: LockServer,
-    /// Why the first sandbox that has failed could not be created.
-    sandbox_error: Option<io::Error>,
     /// Why a stack's program could not be executed.
     exec_error: Option<String>,
     events: Receiver<Event>,
@@ -230,10 +226,7 @@ impl Supervisor {
                 }
             }
             Ok(Event::LogFailed(num, why)) => self.journal.record_error(&(host_name(num) + ".log"), &why),
-            Ok(Event::SandboxCreated(host, boot, result)) => {
-                let error = self.manager.finish_sandbox(host, boot, result);
-                self.sandbox_error = self.sandbox_error.take().or(error);
-            }
+            Ok(Event::Reset(incarnation, how)) => self.reset(incarnation, &how),
             Ok(Event::RuleInstalled) => self.action_faults.installing -= 1,
             Ok(Event::Hit(hit)) => self.handle_hit(hit),
             Ok(Event::RuleRemoved) => self.action_faults.threads -= 1,
@@ -246,7 +239,6 @@ impl Supervisor {
             }
             Ok(Event::Request(request, client)) => self.handle_request(request, client),
             Ok(Event::LockClient(node, socket)) => self.accept_lock_client(node, socket),
-            Ok(Event::LockClientEnded(client, survivor)) => self.end_lock_client(client, survivor),
             Ok(Event::Shutdown(why)) => self.begin_shutdown(&why),
             Ok(Event::Observed | Event::WorkDone | Event::Due) | Err(_) => {}
         }
@@ -286,8 +278,8 @@ impl Supervisor {
         };
         let has_rejected_edits = state == LabNodeState::Failed && node.is_applying_edits();
         node.set_state(state, why);
-        if node.state == LabNodeState::Stopped {
-            self.locks.record_shutdown(node.num);
+        if node.is_down() {
+            self.locks.record_exit(node.num, node.state == LabNodeState::Stopped);
         }
         let is = if node.is_down() { "is down:" } else { "is" };
         self.journal.log_line(&format!("{} {is} {}", host_name(incarnation.0), node.state));
@@ -354,6 +346,7 @@ impl Supervisor {
         let Self { lab_dir, layout, network, nodes, vm_snapshot, sender, observer, fallback, .. } = self;
         let config = layout.daemon_config(lab_dir, num, boot.cluster.as_ref());
         let node = find_node(nodes, num).map_err(CommandError::new)?;
+        let root = node.root.clone();
         node.start(boot, |incarnation| {
             let events = sender.clone();
             let observer = observer.clone().filter(|_| num != SERVICE);
@@ -367,6 +360,10 @@ impl Supervisor {
                         (LabNodeState::Up, String::new())
                     }
                     StateChange::Down(state, why) => (state, why),
+                    StateChange::Reset(how) => {
+                        let _ = events.send(Event::Reset(incarnation, how));
+                        return;
+                    }
                     StateChange::LogFailed(why) => {
                         let _ = events.send(Event::LogFailed(num, why));
                         return;
@@ -390,7 +387,7 @@ impl Supervisor {
             let Some(vm_snapshot) = vm_snapshot else {
                 let network = network.create_netns(num).map_err(|error| node::start_error(num, &error))?;
                 return Ok(Box::new(ProcessNode::start(
-                    lab_dir, num, config, network, *fallback, on_change,
+                    lab_dir, num, config, network, root, *fallback, on_change,
                 )?));
             };
 

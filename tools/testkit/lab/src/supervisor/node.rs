@@ -19,6 +19,7 @@ use uo2cb_sys::error::CommandError;
 use uo2cb_sys::escape::escape_path;
 use uo2cb_sys::process_tree;
 
+use super::node_sandbox::{NodeRoot, WhenReady};
 use crate::boot_config::BootConfig;
 use crate::rpc::NodeEntry;
 use crate::state_dir::LabDir;
@@ -48,6 +49,10 @@ pub(super) trait NodeBackend {
     /// Attaches the client's process to this node, and returns the information that the client needs to enter
     /// the node.
     fn attach_process(&mut self, client: &UnixStream, plain: bool) -> io::Result<NodeEntry>;
+    /// Calls `then` once the sandbox exists that `client` has to enter, if there is one. That may be on another thread.
+    fn await_sandbox(&mut self, _client: &UnixStream, then: WhenReady) {
+        then(Ok(None));
+    }
     /// Returns a function that forwards a connection to the guest agent, if this node is a VM.
     fn forwarder(&self) -> Option<Forwarder> {
         None
@@ -65,6 +70,8 @@ pub(super) enum StateChange {
     Up(u32),
     /// The node's final state, and the reason.
     Down(LabNodeState, String),
+    /// The node has reset itself in this way, and must be killed.
+    Reset(String),
     /// The guest kernel has crashed.
     Crashed(String),
     /// A write to the node's log has failed. The node keeps running.
@@ -82,6 +89,7 @@ pub(super) struct Node {
     pub(super) fenced_by: Option<u8>,
     /// The configuration with which this incarnation has booted.
     pub(super) boot: BootConfig,
+    pub(super) root: NodeRoot,
     backend: Option<Box<dyn NodeBackend>>,
     shutdown: Shutdown,
 }
@@ -140,6 +148,7 @@ impl Node {
             reason: String::new(),
             fenced_by: None,
             boot: BootConfig::default(),
+            root: NodeRoot::default(),
             backend: None,
             shutdown: Shutdown::NotRequested,
         }
@@ -307,6 +316,12 @@ impl Node {
 
     pub(super) fn attach_process(&mut self, client: &UnixStream, plain: bool) -> io::Result<NodeEntry> {
         self.backend.as_mut().ok_or(io::ErrorKind::NotFound)?.attach_process(client, plain)
+    }
+
+    pub(super) fn await_sandbox(&mut self, client: &UnixStream, then: WhenReady) {
+        if let Some(backend) = &mut self.backend {
+            backend.await_sandbox(client, then);
+        }
     }
 
     pub(super) fn describe(&self, lab_dir: &LabDir, address: SocketAddrV4) -> LabNode {

@@ -53,6 +53,11 @@ impl NodeProcesses {
         Ok(())
     }
 
+    /// Attaches the process that holds the node's sandbox.
+    pub(super) fn attach_holder(&mut self, handle: ProcessHandle) {
+        self.all.push(NodeProcess { handle, plain: false });
+    }
+
     /// Whether `pid` is an attached process or a descendant of one.
     pub(super) fn contains(&self, pid: Pid) -> bool {
         let parent =

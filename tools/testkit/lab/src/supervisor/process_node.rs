@@ -8,11 +8,13 @@ use std::os::unix::net::UnixStream;
 use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command};
+use std::sync::Arc;
+use std::time::Duration;
 
-use rustix::fd::{AsFd, OwnedFd};
+use rustix::fd::AsFd;
 use rustix::process::{Pid, Signal, set_parent_process_death_signal};
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
-use uo2cb_control::FenceRecord;
+use uo2cb_control::{FenceRecord, peer_pid};
 use uo2cb_node::daemon_config::DaemonConfig;
 use uo2cb_node::{Error, SELF_FENCE_STATUS, mountpoint};
 use uo2cb_process::daemonize::{Report, runnable_exe, spawn_node};
@@ -22,25 +24,28 @@ use uo2cb_sandbox::fallback::{Fallback, PrivateDir, SHADOW_DIR};
 use uo2cb_sandbox::namespaces;
 use uo2cb_sys::error::{CommandError, name_task_limit};
 use uo2cb_sys::process_handle::ProcessHandle;
+use uo2cb_sys::process_tree::to_pid;
 
 use super::node::{
     NodeBackend, StateCallback, StateChange, create_mount_point, read_report, set_mode, start_error,
 };
 use super::node_processes::NodeProcesses;
+use super::node_sandbox::{NodeRoot, NodeSandbox, WhenReady};
 use crate::rpc::NodeEntry;
 use crate::state_dir::LabDir;
 
 pub(super) struct ProcessNode {
+    lab_dir: LabDir,
+    num: u8,
+    on_change: Arc<StateCallback>,
     pid: u32,
     process: ProcessHandle,
     network: Option<File>,
-    /// The IPC namespace that the node's commands share. ocfs2-tools counts the users of a region with System
-    /// V semaphores, so all commands must see the same semaphores. `None` if this user cannot create a
-    /// namespace. Each command then gets its own.
+    /// The IPC namespace that the sandbox shares with the commands of `--no-sandbox`. ocfs2-tools counts the users of a
+    /// region with System V semaphores. `None` if this user cannot create a namespace.
     ipc: Option<File>,
-    /// The mount namespace that keeps the node's /dev/shm alive. `None` until the first sandboxed command
-    /// runs on the node.
-    shm: Option<OwnedFd>,
+    root: NodeRoot,
+    sandbox: NodeSandbox,
     processes: NodeProcesses,
     /// With the ptrace fallback, the directory of the node's shadow and private files.
     fallback: Option<(Fallback, PrivateDir)>,
@@ -52,6 +57,7 @@ impl ProcessNode {
         num: u8,
         mut config: DaemonConfig,
         network: Option<File>,
+        root: NodeRoot,
         fallback: Option<Fallback>,
         on_change: StateCallback,
     ) -> Result<Self, CommandError> {
@@ -112,8 +118,20 @@ impl ProcessNode {
         let pid = child.id();
         let ipc = namespaces::create_ipc().ok();
         let sockets = lab_dir.runtime_dir();
-        let daemon =
-            Self { pid, process, network, ipc, shm: None, processes: NodeProcesses::default(), fallback };
+        let on_change = Arc::new(on_change);
+        let daemon = Self {
+            lab_dir: lab_dir.clone(),
+            num,
+            on_change: Arc::clone(&on_change),
+            pid,
+            process,
+            network,
+            ipc,
+            root,
+            sandbox: NodeSandbox::default(),
+            processes: NodeProcesses::default(),
+            fallback,
+        };
 
         let monitor = move || {
             let (state, why) = wait_for_exit(child, &sockets, &on_change);
@@ -131,6 +149,23 @@ impl ProcessNode {
             .map_err(name_task_limit)
             .map_err(failed)?;
         Ok(daemon)
+    }
+
+    fn is_holder(&self, client: &UnixStream) -> bool {
+        peer_pid(client).and_then(to_pid).is_some_and(|pid| self.sandbox.is_being_created_by(pid))
+    }
+
+    fn start_sandbox(&mut self) -> io::Result<()> {
+        let (daemon, on_change) = (self.process.try_clone()?, Arc::clone(&self.on_change));
+        let on_exit = move || {
+            if !daemon.has_exited(Duration::ZERO) {
+                on_change(StateChange::Reset("its sandbox has ended".into()));
+            }
+        };
+        if let Some(holder) = self.sandbox.start(self.lab_dir.path(), self.num, on_exit)? {
+            self.processes.attach_holder(holder);
+        }
+        Ok(())
     }
 }
 
@@ -164,19 +199,27 @@ impl NodeBackend for ProcessNode {
 
     fn attach_process(&mut self, client: &UnixStream, plain: bool) -> io::Result<NodeEntry> {
         self.processes.attach(client, plain, &self.process)?;
-        if !plain && self.shm.is_none() && self.fallback.is_none() {
-            // If this user cannot create namespaces, `lab run` fails later with a better message.
-            self.shm = namespaces::shm::create().ok();
-        }
+        // If this user cannot create namespaces, the holder fails with a better message.
+        let root = if self.is_holder(client) { self.root.descriptor().ok() } else { None };
         Ok(NodeEntry {
             supervisor_pid: std::process::id(),
             node_pid: Some(self.pid),
             network: self.network.as_ref().map(AsRawFd::as_raw_fd),
             ipc: self.ipc.as_ref().map(AsRawFd::as_raw_fd),
-            shm: self.shm.as_ref().map(AsRawFd::as_raw_fd),
+            root,
             fallback: self.fallback.as_ref().map(|(fallback, dir)| (*fallback, dir.path().into())),
             ..NodeEntry::default()
         })
+    }
+
+    fn await_sandbox(&mut self, client: &UnixStream, then: WhenReady) {
+        if self.fallback.is_some() || self.is_holder(client) {
+            return then(Ok(None));
+        }
+        match self.start_sandbox() {
+            Ok(()) => self.sandbox.when_ready(then),
+            Err(error) => then(Err(format!("cannot start the sandbox of {}: {error}", host_name(self.num)))),
+        }
     }
 }
 

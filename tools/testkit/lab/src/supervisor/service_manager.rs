@@ -52,12 +52,6 @@ struct Unit {
 enum State {
     /// The host is not up, or the service has exited.
     Idle,
-    /// A thread creates the sandbox that all commands on the host share.
-    CreatingSandbox,
-    /// That has failed, probably because the host has gone down again.
-    NoSandbox {
-        retry_at: Instant,
-    },
     Waiting {
         start_at: Instant,
         exit: Option<Exit>,
@@ -115,25 +109,6 @@ impl ServiceManager {
         self.units.contains_key(&host)
     }
 
-    pub(super) fn has_sandboxes(&self) -> bool {
-        self.units.values().all(|unit| unit.boot.is_some() && !matches!(unit.state, State::CreatingSandbox))
-    }
-
-    /// Handles the end of the thread of [`State::CreatingSandbox`]. Returns its error.
-    pub(super) fn finish_sandbox(
-        &mut self,
-        host: u8,
-        boot: u32,
-        result: io::Result<()>,
-    ) -> Option<io::Error> {
-        let unit = self.units.get_mut(&host).filter(|unit| unit.boot == Some(boot))?;
-        unit.state = match result {
-            Ok(()) => State::Waiting { start_at: Instant::now(), exit: None },
-            Err(_) => State::NoSandbox { retry_at: Instant::now() + RESTART_DELAY },
-        };
-        result.err()
-    }
-
     /// The process of a host's command, even if it has been told to exit.
     pub(super) fn process(&mut self, host: u8) -> Option<&mut Running> {
         match &mut self.units.get_mut(&host)?.state {
@@ -177,8 +152,7 @@ impl ServiceManager {
     pub(super) fn next_timeout(&self) -> Option<Duration> {
         let now = Instant::now();
         let timer = |unit: &Unit| match &unit.state {
-            State::Idle | State::CreatingSandbox => None,
-            State::NoSandbox { retry_at } => Some(*retry_at),
+            State::Idle => None,
             State::Waiting { start_at, exit } => Some(*start_at).filter(|at| exit.is_some() || *at > now),
             State::Running(running) if running.process.is_awaiting_killed() => Some(now + KILL_POLL_INTERVAL),
             State::Running(running) => running.kill_at,
@@ -220,13 +194,10 @@ impl Supervisor {
 
         if boot != unit.boot {
             unit.boot = boot;
-            unit.state = boot.map_or(State::Idle, |boot| self.create_sandbox(host, boot));
+            unit.state = boot.map_or(State::Idle, |_| State::Waiting { start_at: now, exit: None });
         }
 
         match (&mut unit.state, boot) {
-            (State::NoSandbox { retry_at }, Some(boot)) if now >= *retry_at => {
-                unit.state = self.create_sandbox(host, boot);
-            }
             (State::Waiting { start_at, exit }, Some(boot)) if now >= *start_at => match exit.take() {
                 Some(exit) if host == SERVICE => {
                     self.record_service_exit(&exit);
@@ -242,20 +213,6 @@ impl Supervisor {
                 }
             },
             _ => {}
-        }
-    }
-
-    /// The sandbox must exist before the command starts. It would otherwise be among the command's processes, which a
-    /// fault may kill.
-    fn create_sandbox(&self, host: u8, boot: u32) -> State {
-        let launcher = self.manager.launcher.clone();
-        let events = self.sender.clone();
-        let create = move || {
-            let _ = events.send(Event::SandboxCreated(host, boot, launcher.create_namespaces(host)));
-        };
-        match spawn("sandbox", create) {
-            Ok(()) => State::CreatingSandbox,
-            Err(_) => State::NoSandbox { retry_at: Instant::now() + RESTART_DELAY },
         }
     }
 

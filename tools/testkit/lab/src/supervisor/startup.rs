@@ -1,6 +1,7 @@
 //! Starts a lab: takes over its directory, creates the network and the disks, and waits until all nodes are up.
 
 use std::fs::{self, DirBuilder};
+use std::io;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
 use std::sync::Arc;
@@ -20,6 +21,7 @@ use uo2cb_sandbox::lock_table;
 use uo2cb_sandbox::{Needs, namespaces};
 use uo2cb_sys::error::CommandError;
 use uo2cb_sys::escape::escape_path;
+use uo2cb_sys::hang_detection::parallel_map;
 use uo2cb_sys::statx;
 use uo2cb_vm as vm;
 use uo2cb_vm::{Booted, Hardware, Snapshot};
@@ -119,7 +121,7 @@ impl Supervisor {
         disks: ReservedDisks,
         file_limit: Rlimit,
     ) -> Result<Self, CommandError> {
-        let failed = |error: std::io::Error| CommandError::at(lab_dir.path(), error);
+        let failed = |error: io::Error| CommandError::at(lab_dir.path(), error);
         DirBuilder::new().mode(0o700).create(lab_dir.runtime_dir()).map_err(failed)?;
         uo2cb_control::claim_lab(lab_dir.path()).map_err(failed)?;
         let mut journal = Journal::new(lab_dir, config.node_names.clone()).map_err(failed)?;
@@ -212,7 +214,6 @@ impl Supervisor {
             outages: Outages::default(),
             nodes: config.hosts().into_iter().map(Node::new).collect(),
             manager: ServiceManager::new(launcher),
-            sandbox_error: None,
             exec_error: None,
             events,
             sender,
@@ -285,21 +286,23 @@ impl Supervisor {
     /// Creates all sandboxes, and then starts the stacks together. Any failure is fatal. A fence cannot be its cause,
     /// because no stack is running yet.
     fn start_commands(&mut self, config: &LabConfig) -> Result<(), CommandError> {
+        let stacks = (1..=config.nodes).filter(|_| !config.stack.is_empty());
+        let hosts: Vec<_> = stacks.clone().chain(config.service.is_some().then_some(SERVICE)).collect();
+        let launcher = self.manager.launcher.clone();
+        let results =
+            self.run_while_serving(move || parallel_map(hosts, move |host| launcher.try_command(host)))?;
+        self.check_startup()?;
+        results
+            .into_iter()
+            .collect::<io::Result<()>>()
+            .map_err(|error| CommandError::new(error.to_string()))?;
+
         if let Some(script) = &config.service {
             self.manager.add(SERVICE, vec!["sh".into(), "-c".into(), script.clone()]);
         }
-        for num in (1..=config.nodes).filter(|_| !config.stack.is_empty()) {
+        for num in stacks {
             self.manager.add(num, config.stack.clone());
             self.stack_exits.add_stack();
-        }
-
-        self.supervise_units();
-        while !self.manager.has_sandboxes() {
-            self.step(STARTUP_POLL_INTERVAL);
-            self.check_startup()?;
-        }
-        if let Some(error) = &self.sandbox_error {
-            return Err(CommandError::new(error.to_string()));
         }
 
         if !config.defers_stack {

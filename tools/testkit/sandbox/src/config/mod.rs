@@ -45,8 +45,8 @@ pub struct Sandbox {
     pub replaced_files: Vec<(PathBuf, PathBuf)>,
     /// The node's log. It also receives the messages that programs write to /dev/log.
     pub log: Log,
-    /// A host directory that preserves /etc/ocfs2 and /etc/default/o2cb for later sandboxes. Only lab nodes
-    /// have one. With `None`, changes to these files are discarded.
+    /// A host directory with /etc/ocfs2 and /etc/default, where the lab reads them at each boot. It also has the node's
+    /// first /etc/hosts, /etc/hostname and /etc/machine-id. Only lab nodes have one.
     pub persistent_etc: Option<PathBuf>,
     /// A host directory for data that outlives the sandbox, and its path below the sandbox's /run.
     pub data_dir: Option<(PathBuf, PathBuf)>,
@@ -120,11 +120,9 @@ pub enum TreeSource {
         /// Whether this process is already in the node's IPC namespace. If so, the sandbox does not create a
         /// new one.
         ipc: bool,
-        /// A detached mount of the node's /dev/shm.
-        shm: Option<OwnedFd>,
+        /// A detached mount of the [node's root file system](crate::namespaces::node_root). The fallback has none.
+        root: Option<OwnedFd>,
     },
-    /// This process has joined an existing sandbox. Background processes of the command keep running in it.
-    Joined,
 }
 
 /// The network namespace of a sandbox.

@@ -1,19 +1,20 @@
 //! How /sys, /proc/partitions and /proc/diskstats list the disks.
 
-use std::fs;
 use std::path::{Path, PathBuf};
 
 use rustix::fs::{CWD, OFlags};
+use serde::{Deserialize, Serialize};
 use uo2cb_sys::mountinfo::Device;
 use uo2cb_sys::statx;
 use uo2cb_tracer::file_disk::FileDisk;
 
+use super::plug::Record;
 use super::{Backing, Disk};
 use crate::file_server::INIT;
 use crate::support::block_devices::{partition_name, partition_number};
 
 /// What a disk adds to /sys. All paths are relative to /sys.
-#[derive(Default)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct SysfsEntries {
     pub(crate) files: Vec<(PathBuf, String)>,
     /// Symlinks and their targets.
@@ -32,18 +33,27 @@ impl SysfsEntries {
         entries
     }
 
+    /// The entries of the disks that are plugged in now.
+    pub(crate) fn plugged() -> Self {
+        let mut all = Self::default();
+        for Record { sysfs, .. } in Record::all() {
+            all.files.extend(sysfs.files);
+            all.links.extend(sysfs.links);
+            all.renamed.extend(sysfs.renamed);
+        }
+        all
+    }
+
     fn add(&mut self, disk: &Disk) {
         let name = Path::new(&disk.name);
         match &disk.backing {
             Backing::HostDevice => {}
-            Backing::Renamed(dir) => {
+            Backing::Renamed(dir, uevent) => {
                 let kernel_name = dir.file_name().unwrap_or_default();
                 let links = ["block", "class/block"].map(Path::new);
                 self.renamed.extend(links.map(|links| (links.join(name), links.join(kernel_name))));
                 self.renamed.push((dir.with_file_name(name), dir.clone()));
 
-                let uevent =
-                    fs::read_to_string(Path::new("/sys").join(dir).join("uevent")).unwrap_or_default();
                 let devname = format!("DEVNAME={}\n", kernel_name.to_string_lossy());
                 let uevent = uevent.replace(&devname, &format!("DEVNAME={}\n", disk.name));
                 self.files.push((dir.with_file_name(name).join("uevent"), uevent));
@@ -113,7 +123,7 @@ pub(crate) fn unlisted(disks: &[Disk]) -> String {
         Backing::File(FileDisk { number, .. }, bytes) => {
             format!("{:4} {:7} {:>10} {}\n", number.major, number.minor, bytes / 1024, disk.name)
         }
-        Backing::HostDevice | Backing::Renamed(_) => String::new(),
+        Backing::HostDevice | Backing::Renamed(..) => String::new(),
     };
     disks.iter().map(line).collect()
 }

@@ -1,17 +1,17 @@
 //! Presents image files as disks in the sandbox.
 //!
-//! If the user may create loop devices, each image becomes a real block device, which is detached when init
-//! exits. Otherwise it becomes a [file disk](FileDisk), which emulates a block device without partitions.
+//! If the user may create loop devices, each image becomes a real block device, which is detached when the
+//! disk is unplugged, or the sandbox ends. Otherwise it becomes a [file disk](FileDisk), which emulates a block device without partitions.
 
 mod callers;
 mod file_disk_server;
-pub(crate) mod file_disks;
 mod image_files;
 pub(crate) mod listings;
 pub(crate) mod loop_devices;
 pub(crate) mod loop_images;
 pub(crate) mod names;
 pub(crate) mod partitions;
+pub(crate) mod plug;
 pub(crate) mod write_back;
 
 use std::fs::{self, File};
@@ -36,6 +36,8 @@ pub(crate) struct Disk {
     pub(crate) link: Option<PathBuf>,
     /// The file or device that appears at /dev/`name`.
     pub(crate) source: PathBuf,
+    /// The device and inode numbers of the image, or the number of the block device and 0.
+    identity: (u64, u64),
     backing: Backing,
     loop_device: Option<File>,
     /// The image, if it has no loop device and no partition table has been found in it.
@@ -46,8 +48,8 @@ pub(crate) struct Disk {
 enum Backing {
     /// A block device that keeps its own name in /sys and /proc.
     HostDevice,
-    /// A block device that the kernel knows under another name, with its directory relative to /sys.
-    Renamed(PathBuf),
+    /// A block device that the kernel knows under another name, with its directory relative to /sys, and its `uevent`.
+    Renamed(PathBuf, String),
     /// A regular file, which the kernel does not treat as a disk. The number is the file's size in bytes.
     File(FileDisk, u64),
 }
@@ -56,15 +58,17 @@ impl Disk {
     /// Describes a disk that gets no loop device. `minor` is the position of its `--device` option.
     pub(crate) fn without_loop_device(device: &Device, minor: u32) -> io::Result<Self> {
         let source = fs::canonicalize(&device.path)?;
+        let found = fs::metadata(&source)?;
         let mut disk = Self {
             name: device.name.clone(),
             link: device.link.clone(),
             source,
+            identity: if found.is_file() { (found.dev(), found.ino()) } else { (found.rdev(), 0) },
             backing: Backing::HostDevice,
             loop_device: None,
             unpartitioned: None,
         };
-        if !fs::metadata(&disk.source)?.is_file() {
+        if !found.is_file() {
             return Ok(disk);
         }
 
@@ -89,7 +93,7 @@ impl Disk {
     pub(crate) fn file_disk(&self) -> Option<&FileDisk> {
         match &self.backing {
             Backing::File(disk, _) => Some(disk),
-            Backing::HostDevice | Backing::Renamed(_) => None,
+            Backing::HostDevice | Backing::Renamed(..) => None,
         }
     }
 
@@ -107,7 +111,7 @@ impl Disk {
 
     /// Returns the kernel's name for the disk, such as `loop3`, if the sandbox shows `self.name` instead.
     pub(crate) fn kernel_name(&self) -> Option<&str> {
-        let Backing::Renamed(dir) = &self.backing else { return None };
+        let Backing::Renamed(dir, _) = &self.backing else { return None };
         dir.file_name()?.to_str()
     }
 
@@ -123,6 +127,12 @@ pub(crate) fn open(devices: &[Device]) -> io::Result<Vec<Disk>> {
         .zip(0..)
         .map(|(device, minor)| open_disk(device, minor).map_err(with_path(&device.path)))
         .collect()
+}
+
+/// The canonical paths of the disks that are files.
+pub(crate) fn images(devices: &[Device]) -> Vec<PathBuf> {
+    let paths = devices.iter().filter_map(|device| fs::canonicalize(&device.path).ok());
+    paths.filter(|path| path.is_file()).collect()
 }
 
 fn open_disk(device: &Device, minor: u32) -> io::Result<Disk> {
@@ -156,7 +166,9 @@ fn block_backing(number: u64, name: &str) -> Backing {
     // If the host has no /sys, the device has no entry to rename.
     let dir = fs::canonicalize(sysfs_dir(number)).unwrap_or_default();
     match dir.strip_prefix("/sys") {
-        Ok(dir) if !dir.ends_with(name) => Backing::Renamed(dir.into()),
+        Ok(relative) if !relative.ends_with(name) => {
+            Backing::Renamed(relative.into(), fs::read_to_string(dir.join("uevent")).unwrap_or_default())
+        }
         _ => Backing::HostDevice,
     }
 }

@@ -23,6 +23,7 @@ use uo2cb_node::device::slot_layout::has_partitions;
 use uo2cb_sys::which;
 
 use super::Disk;
+use super::plug::Record;
 use crate::paths::subdirectories;
 use crate::support::block_devices::{
     block_device, device_number, partition_name, partition_number, sysfs_dir,
@@ -36,74 +37,60 @@ const BLKPG_ARG_SIZE: usize = 24;
 const BLKPG_PARTITION_SIZE: usize = 152;
 const BLKPG_DATA_OFFSET: usize = 16;
 
-/// Handles an intercepted ioctl(2). Returns `None` to leave the call to the kernel.
-pub(crate) type IoctlHandler = Box<dyn Fn(&Call) -> Option<Result<(), Errno>> + Send + Sync>;
-
-/// Creates the device nodes for the partitions that exist at startup. Call this after /dev and /sys are in
-/// place.
-pub(crate) fn publish(disks: &[Disk]) -> io::Result<()> {
-    let all = Disks::of(disks);
-    for disk in disks {
-        if disk.loop_device.is_some() {
-            all.scan(&disk.name);
-        }
-        all.update(&disk.name)?;
+/// Creates the device nodes for the partitions that a new disk already has.
+pub(super) fn publish(disk: &Disk) -> io::Result<()> {
+    let all = Disks::plugged();
+    if disk.loop_device.is_some() {
+        all.scan(&disk.name);
     }
-    Ok(())
+    all.update(&disk.name)
 }
 
 /// The paths of the partitions of the disk `name`.
-pub(super) fn paths(disks: &[Disk], name: &str) -> impl Iterator<Item = PathBuf> {
-    Disks::of(disks).partitions(name).into_keys().map(|partition| Path::new("/dev").join(partition))
+pub(super) fn paths(name: &str) -> impl Iterator<Item = PathBuf> + use<> {
+    Disks::plugged().partitions(name).into_keys().map(|partition| Path::new("/dev").join(partition))
 }
 
-/// Returns the handler for the ioctl requests that change the kernel's partition list.
-pub(crate) fn handler(disks: &[Disk]) -> IoctlHandler {
-    let disks = Disks::of(disks);
-    let serial = Mutex::new(());
-    Box::new(move |call| {
-        let [fd, request, argument, ..] = call.arguments;
-        let path = format!("/proc/{}/fd/{}", call.thread, fd as i32);
-        let device = block_device(Path::new(&path))?;
-        let (name, _) = disks.0.iter().find(|(_, number)| **number == Some(device))?;
+/// Handles the ioctl requests that change the kernel's partition list. Returns `None` to leave the call to the kernel.
+pub(crate) fn ioctl(call: &Call) -> Option<Result<(), Errno>> {
+    static SERIAL: Mutex<()> = Mutex::new(());
+    let [fd, request, argument, ..] = call.arguments;
+    let path = format!("/proc/{}/fd/{}", call.thread, fd as i32);
+    let device = block_device(Path::new(&path))?;
+    let disks = Disks::plugged();
+    let (name, _) = disks.0.iter().find(|(_, number)| **number == Some(device))?;
 
-        // Prefer the caller's own descriptor. If the caller has opened the disk with `O_EXCL`, BLKRRPART
-        // works only on that descriptor.
-        let file = call.copy_descriptor(fd as i32).or_else(|_| File::open(&path).map(OwnedFd::from)).ok()?;
+    // Prefer the caller's own descriptor. If the caller has opened the disk with `O_EXCL`, BLKRRPART
+    // works only on that descriptor.
+    let file = call.copy_descriptor(fd as i32).or_else(|_| File::open(&path).map(OwnedFd::from)).ok()?;
 
-        let _serial = serial.lock();
-        let result = match request as u32 {
-            BLKRRPART => {
-                let reread = ioctl(&file, BLKRRPART, &mut []);
-                if reread.is_ok() {
-                    disks.scan(name);
-                }
-                reread
+    let _serial = SERIAL.lock();
+    let result = match request as u32 {
+        BLKRRPART => {
+            let reread = request_of_kernel(&file, BLKRRPART, &mut []);
+            if reread.is_ok() {
+                disks.scan(name);
             }
-            BLKPG => edit_partition(&file, call.thread, argument),
-            _ => return None,
-        };
-
-        if let Err(error) = disks.update(name) {
-            warn_verbatim(&format!(
-                "cannot create the device nodes for the partitions of /dev/{name}: {error}"
-            ));
-            return Some(result.and(Err(Errno::IO)));
+            reread
         }
-        Some(result)
-    })
+        BLKPG => edit_partition(&file, call.thread, argument),
+        _ => return None,
+    };
+
+    if let Err(error) = disks.update(name) {
+        warn_verbatim(&format!("cannot create the device nodes for the partitions of /dev/{name}: {error}"));
+        return Some(result.and(Err(Errno::IO)));
+    }
+    Some(result)
 }
 
 /// Maps the name of each `--device` to its device number, or to `None` for a file disk.
 struct Disks(BTreeMap<String, Option<u64>>);
 
 impl Disks {
-    fn of(disks: &[Disk]) -> Self {
-        let entry = |disk: &Disk| match disk.file_disk() {
-            Some(_) => (disk.name.clone(), None),
-            None => (disk.name.clone(), block_device(&disk.path())),
-        };
-        Self(disks.iter().map(entry).collect())
+    fn plugged() -> Self {
+        let number = |disk: &Record| if disk.minor.is_some() { None } else { block_device(&disk.path()) };
+        Self(Record::all().iter().map(|disk| (disk.name.clone(), number(disk))).collect())
     }
 
     /// Returns the partitions of `disk` that the kernel knows. Maps each partition's name in the sandbox to
@@ -185,10 +172,10 @@ fn edit_partition(disk: &OwnedFd, thread: u32, address: u64) -> Result<(), Errno
     let pointer = argument[BLKPG_DATA_OFFSET..].first_chunk_mut().ok_or(Errno::FAULT)?;
     memory.read_exact_at(&mut partition, u64::from_ne_bytes(*pointer)).map_err(|_| Errno::FAULT)?;
     *pointer = (partition.as_ptr().expose_provenance() as u64).to_ne_bytes();
-    ioctl(disk, BLKPG, &mut argument)
+    request_of_kernel(disk, BLKPG, &mut argument)
 }
 
-fn ioctl(disk: &OwnedFd, request: u32, argument: &mut [u8]) -> Result<(), Errno> {
+fn request_of_kernel(disk: &OwnedFd, request: u32, argument: &mut [u8]) -> Result<(), Errno> {
     // SAFETY: BLKRRPART ignores the argument. For BLKPG, the caller passes a complete `blkpg_ioctl_arg` that points
     // to a complete `blkpg_partition`; the kernel only reads them.
     match unsafe { libc::ioctl(disk.as_raw_fd(), request as libc::Ioctl, argument.as_mut_ptr()) } {

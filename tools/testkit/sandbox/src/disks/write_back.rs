@@ -22,7 +22,7 @@ pub(crate) fn write_back(disks: &[Disk]) -> Vec<CommandError> {
     let mut errors = Vec::new();
     for disk in disks {
         let paths = match (&disk.loop_device, disk.file_disk()) {
-            (Some(device), _) => partitions::paths(disks, &disk.name).chain([fd_path(device)]).collect(),
+            (Some(device), _) => partitions::paths(&disk.name).chain([fd_path(device)]).collect(),
             (None, Some(_)) => {
                 // FUSE writes all changed pages of a file, and waits for them, when any of its descriptors is closed.
                 drop(File::open(disk.path()));

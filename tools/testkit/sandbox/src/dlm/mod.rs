@@ -31,7 +31,7 @@ pub(crate) fn file_system(root: &Path, trees: &TreeSource) -> io::Result<FileSys
 /// Creates /dlm, and binds the [`file_system`] to it if a cluster is online.
 pub(crate) fn mount(root: &Path, trees: &TreeSource) -> io::Result<()> {
     let target = in_root(root, DLM);
-    fs::create_dir(&target)?;
+    fs::create_dir_all(&target)?;
     if !matches!(trees, TreeSource::Start { cluster_conf: None, .. }) {
         mount_bind(in_root(root, backup_mount(DLM)), target)?;
     }

@@ -10,7 +10,7 @@ use std::thread;
 use parking_lot::Mutex;
 use uo2cb_process::json_line;
 
-use super::table::{Answer, Client, Request, SOCKET, Table};
+use super::table::{Answer, Request, SOCKET, Table};
 use crate::paths::RUNTIME_DIR;
 
 type Callback = Box<dyn FnOnce(Answer) + Send>;
@@ -71,7 +71,7 @@ impl TableLink {
 
         match place {
             Place::Own(table) => {
-                table.request(Client::default(), *number, request);
+                table.request(0, *number, request);
                 table.take_answers().into_iter().for_each(|(_, number, answer)| self.deliver(number, answer));
             }
             Place::Lab(socket) => {

@@ -52,17 +52,16 @@ pub(super) struct FileView<'a> {
 }
 
 impl<'a> FileView<'a> {
-    /// Creates the private files in `root`. `node_dir` has the files that all commands of the node share, which
-    /// include /run if `shares_run` is set.
+    /// Creates the private files in `root`. `node_dir` has the files that all commands of the node share.
     pub(super) fn build(
         sandbox: &Sandbox,
         trees: &Trees,
         root: &'a Path,
         node_dir: &Path,
-        shares_run: bool,
     ) -> io::Result<Self> {
         let mut view = Self { root, redirections: Vec::new(), disks: Vec::new(), listed: Vec::new() };
-        view.add_run(sandbox, &if shares_run { files_dir(node_dir) } else { root.into() })?;
+        let node_files = if sandbox.persistent_etc.is_some() { files_dir(node_dir) } else { root.into() };
+        view.add_run(sandbox, &node_files)?;
         view.add_dev(&node_dir.join("shm"))?;
         view.add_disks(sandbox)?;
         match &sandbox.persistent_etc {
@@ -71,7 +70,7 @@ impl<'a> FileView<'a> {
         }
         view.redirections.retain(|(visible, _)| !sandbox.shared_paths.contains(visible));
         view.redirections.extend(sandbox.replaced_files.iter().cloned());
-        view.add_proc(sandbox)?;
+        view.add_proc(sandbox, &node_files)?;
 
         let probe_target = root.join(PROBE_FILE).with_extension("target");
         fs::write(&probe_target, "")?;
@@ -243,7 +242,7 @@ impl<'a> FileView<'a> {
         fs::write(self.make_private(path)?, etc_hosts::merge(&entries, &existing))
     }
 
-    fn add_proc(&mut self, sandbox: &Sandbox) -> io::Result<()> {
+    fn add_proc(&mut self, sandbox: &Sandbox, node_files: &Path) -> io::Result<()> {
         // The tracer fills these files.
         for table in MOUNT_TABLES {
             fs::write(self.make_private(Path::new("/proc/self").join(table))?, "")?;
@@ -251,7 +250,15 @@ impl<'a> FileView<'a> {
 
         let host = rustix::system::uname();
         let name = sandbox.hostname.as_ref().map_or(host.nodename().to_bytes(), String::as_bytes);
-        fs::write(self.make_private(HOSTNAME_FILE)?, [name, b"\n"].concat())?;
+        let file = in_root(node_files, HOSTNAME_FILE);
+        if !file.exists() {
+            // Another command of the node may be reading or creating it.
+            let new = self.root.join("hostname");
+            fs::write(&new, [name, b"\n"].concat())?;
+            fs::create_dir_all(file.parent().unwrap_or(node_files))?;
+            fs::rename(new, &file)?;
+        }
+        self.redirect(HOSTNAME_FILE, file);
 
         let file_systems =
             kernel_modules::file_systems(&fs::read_to_string("/proc/filesystems").unwrap_or_default());

@@ -37,7 +37,7 @@ pub struct LabNode {
     pub dir: PathBuf,
     /// The node's daemon. The command is killed when the daemon exits.
     pub daemon: ProcessHandle,
-    /// Set for `lab run --shared-namespaces`. The command then uses the node's /run, and the tracer calls this
-    /// function, because it stays until the command's last descendant has exited.
+    /// Set for `lab run --shared-namespaces`. The tracer calls this function, because
+    /// it stays until the command's last descendant has exited.
     pub shared: Option<AttachToNode>,
 }

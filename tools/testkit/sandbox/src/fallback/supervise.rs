@@ -32,8 +32,9 @@ use crate::paths::{CONFIG, RUNTIME_DIR, RUNTIME_DIR_ENV, files_dir, in_root};
 use crate::processes::parent::Parent;
 use crate::processes::parent_link::{ExitReason, Message, ParentLink};
 use crate::processes::user_command::{command_line, not_started};
-use crate::processes::{daemon, init, syslog};
+use crate::processes::{daemon, syslog};
 use crate::reset::InitialState;
+use crate::support::background::detach_from_caller;
 use crate::support::errors::sandbox_error;
 
 /// How long the command's killed descendants may take to exit.
@@ -173,7 +174,7 @@ fn run_command(
 ) -> Result<(), CommandError> {
     let failed = |error| sandbox_error("cannot create the private files", error);
     let is_shared = shared_node.is_some();
-    let view = FileView::build(sandbox, &node.trees, root, &node.dir, is_shared).map_err(failed)?;
+    let view = FileView::build(sandbox, &node.trees, root, &node.dir).map_err(failed)?;
     let config = Config {
         redirections: view.redirections,
         trees: node.trees.clone(),
@@ -187,7 +188,7 @@ fn run_command(
 
     let daemon = match &sandbox.trees {
         TreeSource::Start { daemon, .. } => Some(node.start_daemon(sandbox, daemon)?),
-        TreeSource::Mounted { .. } | TreeSource::Joined => None,
+        TreeSource::Mounted { .. } => None,
     };
     let mut session =
         Session { parent, daemon, runtime: &node.runtime, is_shared, has_succeeded: false, syslog: None };
@@ -299,7 +300,7 @@ impl Session<'_> {
             if !self.is_shared || !has_children() {
                 break;
             }
-            init::detach_from_caller();
+            detach_from_caller();
             self.parent.send(&Message::Detached);
         }
         Ok(None)

@@ -1,5 +1,4 @@
-//! The process that serves the sandbox's own FUSE file systems: /sys, /proc/sys, /dlm, the lists in /proc and
-//! the file disks.
+//! The process that serves the sandbox's own FUSE file systems: /sys, /proc/sys, /dlm and the lists in /proc.
 //!
 //! A process that can reach a file system that it serves may deadlock, because even the C library reads /proc/sys and
 //! /sys while it holds locks. So the server has a mount namespace of its own, with only the sandbox's /run and an

@@ -60,7 +60,7 @@ pub(crate) fn set_up() -> io::Result<()> {
     symlink(fs::read_link("/proc/self/ns/mnt")?, MOUNT_NAMESPACE)
 }
 
-/// Whether the node belongs to a lab. Other sandboxes then use it too, and would not see changed mounts.
+/// Whether the node belongs to a lab, whose daemon runs outside the sandbox.
 pub(crate) fn is_lab_node() -> bool {
     !Path::new(MOUNT_NAMESPACE).is_symlink()
 }

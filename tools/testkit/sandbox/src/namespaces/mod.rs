@@ -2,9 +2,9 @@
 
 pub(crate) mod capabilities;
 pub(crate) mod network;
+pub mod node_root;
 pub(crate) mod pid_offset;
 pub(crate) mod probe;
-pub mod shm;
 
 use std::fmt::Display;
 use std::fs::{self, File};
@@ -14,8 +14,12 @@ use std::time::{Duration, Instant};
 use std::{io, thread};
 
 use rustix::io::Errno;
+use rustix::process::{Pid, PidfdFlags, pidfd_open};
 use rustix::system::sethostname;
-use rustix::thread::{LinkNameSpaceType, UnshareFlags, move_into_link_name_space};
+use rustix::thread::{
+    LinkNameSpaceType, ThreadNameSpaceType, UnshareFlags, move_into_link_name_space,
+    move_into_thread_name_spaces,
+};
 use uo2cb_sys::error::CommandError;
 use uo2cb_sys::process_tree::to_pid;
 use uo2cb_sys::procfs;
@@ -27,6 +31,28 @@ use crate::support::unshare::{IdMaps, started_by_root, unshare};
 /// How long to wait for another sandbox that is still creating its namespaces.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(10);
 const JOIN_POLL_INTERVAL: Duration = Duration::from_millis(5);
+
+/// The namespace types in which a sandbox may differ from the caller, with their names in `/proc/PID/ns`.
+const NAMESPACES: [(&str, ThreadNameSpaceType); 7] = [
+    ("user", ThreadNameSpaceType::USER),
+    ("ipc", ThreadNameSpaceType::INTER_PROCESS_COMMUNICATION),
+    ("uts", ThreadNameSpaceType::HOST_NAME_AND_NIS_DOMAIN_NAME),
+    ("net", ThreadNameSpaceType::NETWORK),
+    ("pid", ThreadNameSpaceType::PROCESS_ID),
+    ("time", ThreadNameSpaceType::TIME),
+    ("mnt", ThreadNameSpaceType::MOUNT),
+];
+
+/// Enters the namespaces of the running sandbox whose init is `init`.
+pub(crate) fn join(init: Pid) -> io::Result<()> {
+    let process = pidfd_open(init, PidfdFlags::empty())?;
+    let mut differing = ThreadNameSpaceType::empty();
+    for (name, kind) in NAMESPACES {
+        // setns(2) fails for a user namespace that the caller is already in. A type that the kernel lacks is equal too.
+        differing.set(kind, namespace("self", name) != namespace(init, name));
+    }
+    Ok(move_into_thread_name_spaces(process.as_fd(), differing)?)
+}
 
 /// Enters a new user namespace, in which this process is root. The same unshare(2) call also creates the
 /// namespaces in `others`. Must be called while the process is single-threaded.

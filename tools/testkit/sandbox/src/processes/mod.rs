@@ -3,6 +3,7 @@
 pub(crate) mod daemon;
 pub(crate) mod init;
 mod job_control;
+pub(crate) mod node_command;
 pub(crate) mod parent;
 pub(crate) mod parent_link;
 pub(crate) mod syslog;
@@ -32,23 +33,6 @@ impl Sandbox {
     /// node self-fenced. Any other status means that the sandbox could not be created or failed while
     /// running. In particular, the call fails if this process has more than one thread.
     pub fn run(self, command: &[OsString]) -> Result<(), CommandError> {
-        self.launch(None, command)
-    }
-
-    /// Like [`run`](Self::run), but the command is killed when `daemon` exits.
-    pub fn run_on_lab_node(self, daemon: ProcessHandle, command: &[OsString]) -> Result<(), CommandError> {
-        self.launch(Some(daemon), command)
-    }
-
-    /// Creates the sandbox without a command, for other commands to join until `daemon` exits.
-    /// Prints a line once the sandbox's init listens on the socket `socket_name` in the runtime directory.
-    pub fn hold_on_lab_node(self, daemon: ProcessHandle, socket_name: &Path) -> Result<(), CommandError> {
-        let parent = Parent::new(Some(daemon))?;
-        let net = namespaces::prepare(&self)?;
-        parent.supervise(|link| init::hold(self, net, link, socket_name))?.reason.reproduce()
-    }
-
-    fn launch(self, lab_node: Option<ProcessHandle>, command: &[OsString]) -> Result<(), CommandError> {
         disks::names::check(&self.devices)?;
         let hides_conf = |path: &PathBuf| Path::new(CLUSTER_CONF).starts_with(path);
         if matches!(self.trees, TreeSource::Start { cluster_conf: Some(_), .. })
@@ -59,17 +43,28 @@ impl Sandbox {
             )));
         }
 
-        if std::fs::read_to_string(PTRACE_SCOPE).is_ok_and(|scope| scope.trim() == "3") {
-            let _ = writeln!(
-                std::io::stderr(),
-                "uo2cb: {PTRACE_SCOPE} is 3, so uo2cb cannot emulate statfs(2) and ocfs2-tools will not find \
-                 configfs in the sandbox; lowering this setting requires a reboot"
-            );
-        }
+        warn_of_ptrace_scope();
 
-        let parent = Parent::new(lab_node)?;
-        let joined = matches!(self.trees, TreeSource::Joined);
-        let net = if joined { None } else { namespaces::prepare(&self)? };
+        let parent = Parent::new(None)?;
+        let net = namespaces::prepare(&self)?;
         parent.supervise(|link| init::supervise(self, net, link, command))?.reason.reproduce()
+    }
+
+    /// Creates the sandbox without a command, for each [`NodeCommand`](crate::NodeCommand) to enter until `daemon`
+    /// exits. Prints the PID of its init once it is ready.
+    pub fn hold_on_lab_node(self, daemon: ProcessHandle) -> Result<(), CommandError> {
+        let parent = Parent::new(Some(daemon))?;
+        let net = namespaces::prepare(&self)?;
+        parent.supervise(|link| init::hold(self, net, link))?.reason.reproduce()
+    }
+}
+
+fn warn_of_ptrace_scope() {
+    if std::fs::read_to_string(PTRACE_SCOPE).is_ok_and(|scope| scope.trim() == "3") {
+        let _ = writeln!(
+            std::io::stderr(),
+            "uo2cb: {PTRACE_SCOPE} is 3, so uo2cb cannot emulate statfs(2) and ocfs2-tools will not find \
+             configfs in the sandbox; lowering this setting requires a reboot"
+        );
     }
 }

@@ -22,6 +22,7 @@ use uo2cb_process::signal_queue::{CallerMask, Received};
 use uo2cb_process::{json_line, signals, spawn};
 use uo2cb_sys::error::CommandError;
 use uo2cb_sys::process_handle::ProcessHandle;
+use uo2cb_sys::process_tree;
 
 use crate::support::errors::sandbox_error;
 
@@ -206,11 +207,11 @@ impl Recipient {
     fn kill(&self) {
         let _guard = KILL_IN_PROGRESS.lock();
         if !self.process.has_exited(Duration::ZERO) {
-            // The supervisor may die with its own group, so that group comes last.
             let _ = kill_process_group(self.process.pid(), Signal::KILL);
             let _ = self.process.signal(Signal::KILL);
             if self.group == CommandGroup::Own {
-                let _ = kill_current_process_group(Signal::KILL);
+                // This process leads the group, but still has to clean up.
+                process_tree::stop(process_tree::rest_of_group).kill();
             }
         }
     }

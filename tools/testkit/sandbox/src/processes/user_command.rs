@@ -6,24 +6,24 @@ use std::path::Path;
 use std::process::Command;
 use std::{env, io};
 
-use rustix::process::{Pid, Signal, getpid, getppid, set_parent_process_death_signal};
+use rustix::process::{Pid, Signal, WaitStatus, getpid, getppid, set_parent_process_death_signal};
 use uo2cb_sys::error::CommandError;
 use uo2cb_sys::exec_error::{self, ExecError};
 use uo2cb_sys::which;
 
-use super::parent_link::ParentLink;
+use super::parent_link::{ExitReason, ParentLink};
 use crate::config::Environment;
 use crate::disks::Disk;
-use crate::disks::partitions::{self, IoctlHandler};
+use crate::disks::write_back::write_back;
 use crate::kernel_modules::module_files;
 use crate::paths::{self, CONFIG, DEBUGFS, DLM, KERNEL_SYSFS, RUNTIME_DIR_ENV, SYSFS};
+use crate::rootfs::new_files::NewFiles;
 use crate::services::spawn::NO_REDIRECT_ENV;
 use crate::syscall_filter::seccomp::{self, ErrorReceiver, ListenerReceiver};
 use crate::syscall_filter::statfs::{Magic, TypedTree};
 use crate::syscall_filter::{self};
 
-/// Makes the kernel kill `command` when this process exits. This matters only if this process has joined an
-/// existing sandbox. In a new sandbox, the command dies with the PID namespace anyway.
+/// Makes the kernel kill `command` when this process exits. This matters only on a lab node. In a new sandbox, the command dies with the PID namespace anyway.
 fn die_with_parent(command: &mut Command) {
     let parent = getpid();
     let set_death_signal = move || {
@@ -50,14 +50,13 @@ pub fn not_started(program: ExecError) -> CommandError {
 pub(crate) struct InterceptedCalls {
     receiver: ListenerReceiver,
     trees: Vec<TypedTree>,
-    partitions: IoctlHandler,
 }
 
 impl InterceptedCalls {
     /// Returns once the command and all its descendants have exited, or if the command was not started.
     pub(crate) fn serve(self) {
         let served = self.receiver.listener().and_then(|listener| match listener {
-            Some(listener) => syscall_filter::serve(listener, self.trees, self.partitions),
+            Some(listener) => syscall_filter::serve(listener, self.trees),
             None => Ok(()),
         });
         if let Err(error) = served {
@@ -82,6 +81,23 @@ impl UserCommand {
     }
 }
 
+/// Saves what the command has left in its working directory and in the caches of its disks. If that fails, so does a
+/// command that has succeeded.
+pub(crate) fn finish(status: WaitStatus, new_files: Option<NewFiles>, disks: &mut [Disk]) -> ExitReason {
+    let copied = new_files.map_or(Ok(()), |files| files.copy_to_host(status.exit_status() == Some(0)));
+    let mut reason = ExitReason::of(status);
+    for error in copied.err().map(CommandError::for_wrapper).into_iter().chain(write_back(disks)) {
+        if matches!(reason, ExitReason::Exited(0)) {
+            reason = ExitReason::Failed(error.code, error.message);
+        } else {
+            error.report();
+        }
+    }
+
+    disks.iter_mut().for_each(Disk::warn_of_partitions);
+    reason
+}
+
 fn intercept_error(error: io::Error) -> CommandError {
     crate::support::errors::sandbox_error("cannot intercept statfs(2)", error)
 }
@@ -90,7 +106,6 @@ fn intercept_error(error: io::Error) -> CommandError {
 pub(crate) fn prepare(
     argv: &[OsString],
     environment: Environment,
-    disks: &[Disk],
     parent: &ParentLink,
 ) -> Result<(UserCommand, InterceptedCalls), CommandError> {
     let (program, arguments) = command_line(argv);
@@ -129,6 +144,5 @@ pub(crate) fn prepare(
     // This comes last, so that no signal can kill the child before it has sent its seccomp listener.
     parent.announce_start(&mut command)?;
 
-    let partitions = partitions::handler(disks);
-    Ok((UserCommand { command, errors }, InterceptedCalls { receiver, trees, partitions }))
+    Ok((UserCommand { command, errors }, InterceptedCalls { receiver, trees }))
 }

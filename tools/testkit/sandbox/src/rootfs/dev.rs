@@ -2,12 +2,11 @@
 
 use std::fs::{self, Metadata};
 use std::io;
-use std::os::fd::OwnedFd;
 use std::os::unix::fs::{FileTypeExt, MetadataExt, symlink};
 use std::path::{Path, PathBuf};
 
 use rustix::fs::{CWD, FileType, Mode, fstat, mknodat};
-use rustix::mount::{MountFlags, MoveMountFlags, mount, move_mount};
+use rustix::mount::{MountFlags, mount};
 use rustix::stdio::{stderr, stdin, stdout};
 use uo2cb_sys::mountinfo::Mounts;
 
@@ -36,17 +35,11 @@ const CHARACTER_DEVICES: [&str; 14] = [
     "zero",
 ];
 
-/// Creates and fills /dev under `root`. `shm` is the mount of the lab node's /dev/shm, and `mounts` is the
-/// host's mount table. Of the host's disks, only those in `shared` appear.
-pub(super) fn populate(
-    root: &Path,
-    disks: &[Disk],
-    shm: Option<&OwnedFd>,
-    mounts: &Mounts,
-    shared: &[PathBuf],
-) -> io::Result<()> {
+/// Creates and fills /dev under `root`. `mounts` is the host's mount table. Of the host's disks, only those in `shared`
+/// appear. The names of the `disks` stay free.
+pub(super) fn populate(root: &Path, disks: &[Disk], mounts: &Mounts, shared: &[PathBuf]) -> io::Result<()> {
     let dev = root.join("dev");
-    fs::create_dir(&dev)?;
+    fs::create_dir_all(&dev)?;
     mount("none", &dev, "tmpfs", MountFlags::NOSUID, c"mode=0755")?;
 
     let omitted =
@@ -57,39 +50,13 @@ pub(super) fn populate(
         mounts,
         omitted: omitted.chain(disks.iter().filter_map(|disk| disk.link.clone())).collect(),
         terminals: streams.filter_map(|terminal| Some(fstat(terminal).ok()?.st_rdev)).collect(),
-        shared_disks: shared
-            .iter()
-            .filter(|path| path.starts_with("/dev"))
-            .flat_map(|path| with_partitions(path))
-            .collect(),
+        shared_disks: disk_numbers(shared),
     };
     builder.copy_directory(Path::new("/dev"))?;
 
-    for disk in disks {
-        let metadata = fs::metadata(&disk.source)?;
-        let target = dev.join(&disk.name);
-        if metadata.is_file() {
-            mount_helpers::bind(&disk.source, &target, false)?;
-        } else {
-            copy_node(&disk.source, &metadata, &target)?;
-        }
-    }
-    for disk in disks {
-        if let Some(link) = &disk.link {
-            create_link(root, link, &disk.name).map_err(with_path(link))?;
-        }
-    }
-
     symlink("null", dev.join("kmsg"))?;
     terminals::mount_pts(&dev)?;
-
-    match shm {
-        Some(shm) => {
-            fs::create_dir(dev.join("shm"))?;
-            move_mount(shm, c"", CWD, dev.join("shm"), MoveMountFlags::MOVE_MOUNT_F_EMPTY_PATH)?;
-        }
-        None => mount_helpers::mount_tmpfs(&dev.join("shm"), "1777")?,
-    }
+    mount_helpers::mount_tmpfs(&dev.join("shm"), "1777")?;
 
     for (name, kind) in [("mqueue", "mqueue"), ("hugepages", "hugetlbfs")] {
         fs::create_dir(dev.join(name))?;
@@ -99,17 +66,36 @@ pub(super) fn populate(
     Ok(())
 }
 
-/// Creates `link` in the new root as a symlink to /dev/`disk`, along with its directories.
-fn create_link(root: &Path, link: &Path, disk: &str) -> io::Result<()> {
-    let mut dir = root.to_owned();
-    for name in link.parent().unwrap_or(link).iter().skip(1) {
-        dir.push(name);
-        // Do not follow a symlink, which could still lead to the host's directories.
-        if !dir.symlink_metadata().is_ok_and(|found| found.is_dir()) {
-            fs::create_dir(&dir)?;
+/// The device numbers of the disks among `paths`, and of their partitions.
+fn disk_numbers(paths: &[PathBuf]) -> Vec<u64> {
+    paths.iter().filter(|path| path.starts_with("/dev")).flat_map(|path| with_partitions(path)).collect()
+}
+
+/// All names in the host's /dev of the disks among `paths`, and of their partitions.
+pub(super) fn names_of_disks(paths: &[PathBuf]) -> Vec<PathBuf> {
+    let numbers = disk_numbers(paths);
+    let mut names = Vec::new();
+    let mut dirs = Vec::from_iter((!numbers.is_empty()).then(|| PathBuf::from("/dev")));
+    while let Some(dir) = dirs.pop() {
+        for entry in
+            dir_entries(&dir).filter(|entry| !OWN_DEV_ENTRIES.iter().any(|own| entry.file_name() == *own))
+        {
+            if entry.file_type().is_ok_and(|kind| kind.is_dir()) {
+                dirs.push(entry.path());
+            } else if disk_behind(&entry.path()).is_some_and(|number| numbers.contains(&number)) {
+                names.push(entry.path());
+            }
         }
     }
-    symlink(Path::new("/dev").join(disk), in_root(root, link))
+    names
+}
+
+/// The number of the disk at `path`, or behind one of udev's symlinks.
+fn disk_behind(path: &Path) -> Option<u64> {
+    // An absolute symlink, such as /dev/stdin, can lead to any file system.
+    let leaves_dev =
+        fs::read_link(path).is_ok_and(|target| target.is_absolute() && !target.starts_with("/dev"));
+    if leaves_dev { None } else { block_device(path) }
 }
 
 struct Builder<'a> {
@@ -133,21 +119,13 @@ impl Builder<'_> {
         Ok(())
     }
 
-    /// Whether `path` is a disk that the user has not named, or one of udev's symlinks to it.
-    fn is_hidden_disk(&self, path: &Path) -> bool {
-        // An absolute symlink, such as /dev/stdin, can lead to any file system.
-        let leaves_dev =
-            fs::read_link(path).is_ok_and(|target| target.is_absolute() && !target.starts_with("/dev"));
-        !leaves_dev && block_device(path).is_some_and(|number| !self.shared_disks.contains(&number))
-    }
-
     fn copy(&self, path: &Path) -> io::Result<()> {
         let Ok(metadata) = path.symlink_metadata() else { return Ok(()) };
         let kind = metadata.file_type();
         let target = in_root(self.root, path);
         let is_harmless = || CHARACTER_DEVICES.iter().any(|name| path == Path::new("/dev").join(name));
 
-        if self.is_hidden_disk(path) {
+        if disk_behind(path).is_some_and(|number| !self.shared_disks.contains(&number)) {
             Ok(())
         } else if kind.is_symlink() {
             symlink(fs::read_link(path)?, target)

@@ -1,5 +1,5 @@
 //! Makes the host's system configuration private to the sandbox, wherever the distribution stores it. Changes
-//! are discarded when the sandbox exits.
+//! last as long as the sandbox's root file system.
 
 use std::fs;
 use std::io;
@@ -12,7 +12,7 @@ use rustix::mount::{mount_bind, mount_bind_recursive};
 use uo2cb_sys::dir_tree::TempDir;
 use uo2cb_sys::error::name_task_limit;
 
-use crate::paths::{INTERNAL_DIR, PERSISTENT_ETC, in_root};
+use crate::paths::{LAYERS, PERSISTENT_ETC, in_root};
 use crate::support::copy::copy_tree;
 use crate::support::errors::with_path;
 use crate::support::mount_helpers::is_copy_on_write;
@@ -36,7 +36,7 @@ fn copy_paths() -> impl Iterator<Item = (&'static Path, PathBuf)> {
 }
 
 fn scratch_dir() -> PathBuf {
-    Path::new(INTERNAL_DIR).join("settings")
+    Path::new(LAYERS).join("settings")
 }
 
 /// A thread that copies directories.
@@ -47,9 +47,19 @@ pub(crate) struct Copying(JoinHandle<io::Result<()>>);
 pub(crate) fn start_copying(root: &Path) -> io::Result<Copying> {
     let unwritable = copy_paths().filter(|(dir, _)| access(*dir, Access::WRITE_OK).is_err());
     let copies: Vec<_> = unwritable.map(|(dir, copy)| (dir, in_root(root, copy))).collect();
-    let copy_all =
-        move || copies.iter().try_for_each(|(dir, copy)| copy_tree(dir, copy, false).map_err(with_path(dir)));
+    let copy_all = move || copies.iter().try_for_each(|(dir, copy)| copy_once(dir, copy));
     thread::Builder::new().name("copy-etc".into()).spawn(copy_all).map(Copying).map_err(name_task_limit)
+}
+
+/// Keeps the copy of an earlier boot. A crash of the node leaves no incomplete one.
+fn copy_once(dir: &Path, copy: &Path) -> io::Result<()> {
+    if copy.exists() {
+        return Ok(());
+    }
+    let parent = copy.parent().unwrap_or(copy);
+    fs::create_dir_all(parent)?;
+    let new = tempfile::tempdir_in(parent)?.keep();
+    copy_tree(dir, &new, false).and_then(|()| fs::rename(new, copy)).map_err(with_path(dir))
 }
 
 impl Copying {
@@ -60,15 +70,13 @@ impl Copying {
 }
 
 /// Makes [`PRIVATE_DIRS`] private and writable, even without root. If `persistent` is set, o2cb's settings
-/// outlive the sandbox.
+/// are those in the lab directory.
 pub(crate) fn install(persistent: bool) -> io::Result<()> {
     let scratch = scratch_dir();
     fs::create_dir_all(&scratch)?;
     for (dir, copy) in copy_paths().filter(|(dir, _)| !is_copy_on_write(dir)) {
         // A writable directory has no copy yet, although the kernel may have refused its overlay.
-        if !copy.exists() {
-            copy_tree(dir, &copy, false).map_err(with_path(dir))?;
-        }
+        copy_once(dir, &copy)?;
         mount_bind_recursive(copy, dir).map_err(with_path(dir))?;
     }
 
@@ -113,8 +121,8 @@ pub(crate) fn store_o2cb_settings(store: &Path, persistent: bool) -> io::Result<
 }
 
 fn copy_settings(original: &Path, store: &Path, stored: &Path, persistent: bool) -> io::Result<()> {
-    // Copy under a temporary name, and rename the copy when it is complete. Another sandbox may be starting at the
-    // same time and using the same `store` directory.
+    // Copy under a temporary name, and rename the copy when it is complete. In the fallback, another command may be
+    // starting at the same time and using the same `store` directory.
     let new = TempDir::create(store, ".etc-")?;
     copy_tree(original, new.path(), true)?;
     if persistent && new.path().join("o2cb").exists() {

@@ -2,38 +2,24 @@
 //!
 //! They are regular files in the sandbox's private /etc, not mount points. Editors and configuration tools
 //! can therefore replace them by rename(2).
-//!
-//! Each command on a lab node has its own sandbox. To share changes between these sandboxes, the node keeps a
-//! master copy of each file in [`PERSISTENT_ETC`]. [`synchronize`] copies changes to and from the master
-//! copies.
 
-use std::fs::{self, File, Permissions};
-use std::io::{self, Read, Write};
+use std::fs::{self, Permissions};
+use std::io::{self, Write};
 use std::net::Ipv4Addr;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
-use std::thread;
-use std::time::Duration;
 
-use rustix::fs::{FlockOperation, Mode, OFlags, ResolveFlags, flock, openat2};
 use rustix::mount::{UnmountFlags, mount_bind, unmount};
 
 use super::etc_overlay::{HOSTNAME, HOSTS, MACHINE_ID};
 use crate::config::{Net, Sandbox, etc_hosts};
 use crate::namespaces::network;
-use crate::paths::{INTERNAL_DIR, PERSISTENT_ETC, is_system};
+use crate::paths::{PERSISTENT_ETC, is_first_boot, is_system};
 use crate::support::errors::with_path;
 
 const NAMES: [&str; 3] = [HOSTS, HOSTNAME, MACHINE_ID];
-const SYNC_INTERVAL: Duration = Duration::from_secs(1);
-const MAX_FILE_BYTES: u64 = 64 << 20;
 /// Debian's address for a host name that has no network interface.
 pub(crate) const FALLBACK_ADDRESS: Ipv4Addr = Ipv4Addr::new(127, 0, 1, 1);
-
-/// The directory with copies of hosts, hostname and machine-id as they were after the last synchronization.
-fn baseline() -> PathBuf {
-    Path::new(INTERNAL_DIR).join("identity")
-}
 
 /// Sets up the sandbox's identity files. Must be called in the new root, after /etc has been made private.
 pub(crate) fn install(sandbox: &Sandbox) -> io::Result<()> {
@@ -53,19 +39,18 @@ pub(crate) fn install(sandbox: &Sandbox) -> io::Result<()> {
         return add_hosts(sandbox);
     }
 
-    fs::create_dir(baseline())?;
-    for name in NAMES {
-        let Some(content) = read(Path::new(PERSISTENT_ETC), name) else { continue };
-        replace_mounted(&etc.join(name), &content)?;
-        fs::write(baseline().join(name), content)?;
+    if is_first_boot(Path::new("/")) {
+        for name in NAMES {
+            replace_mounted(&etc.join(name), &fs::read(Path::new(PERSISTENT_ETC).join(name))?)?;
+        }
     }
 
     // D-Bus's machine ID is usually a symlink to /etc/machine-id. If it is a regular file, it must be
     // replaced too.
     let dbus = Path::new("/var/lib/dbus/machine-id");
-    if let Some(id) = read(Path::new(PERSISTENT_ETC), MACHINE_ID) {
-        let is_file = dbus.symlink_metadata().is_ok_and(|found| found.is_file());
-        if is_file && replace(dbus, &id).is_err() {
+    let is_file = dbus.symlink_metadata().is_ok_and(|found| found.is_file());
+    if let Some(id) = fs::read(etc.join(MACHINE_ID)).ok().filter(|_| is_file) {
+        if replace(dbus, &id).is_err() {
             // Fall back on a bind mount, because /var is read-only without root.
             mount_bind(etc.join(MACHINE_ID), dbus).map_err(with_path(dbus))?;
         }
@@ -98,55 +83,6 @@ fn add_hosts(sandbox: &Sandbox) -> io::Result<()> {
     } else {
         replace_mounted(&path, etc_hosts::merge(&entries, &existing).as_bytes())
     }
-}
-
-/// Synchronizes each identity file with the node's master copy: whichever of the two has changed overwrites
-/// the other. If both have changed, this sandbox's file wins. Does nothing outside a lab.
-pub(crate) fn synchronize() -> io::Result<()> {
-    let Ok(lock) = File::open(baseline()) else { return Ok(()) };
-    // With `--shared-namespaces`, several processes synchronize the files of the same sandbox.
-    rustix::io::retry_on_intr(|| flock(&lock, FlockOperation::LockExclusive))?;
-
-    for name in NAMES {
-        let etc = Path::new("/etc");
-        let master_dir = Path::new(PERSISTENT_ETC);
-        let [Some(local), Some(master), Some(before)] =
-            [etc, master_dir, &baseline()].map(|dir| read(dir, name))
-        else {
-            continue;
-        };
-
-        let (content, outdated) = if local != before { (local, master_dir) } else { (master, etc) };
-        if content != before {
-            replace(&outdated.join(name), &content)?;
-            fs::write(baseline().join(name), content)?;
-        }
-    }
-    Ok(())
-}
-
-pub(crate) fn synchronize_periodically() {
-    loop {
-        thread::sleep(SYNC_INTERVAL);
-        // A persistent error is reported by the final synchronization, when the command exits.
-        let _ = synchronize();
-    }
-}
-
-/// Reads an identity file. Returns `None` if it is too large, or if the command has replaced it with a
-/// symlink or a mount point.
-fn read(dir: &Path, name: &str) -> Option<Vec<u8>> {
-    let flags = OFlags::NONBLOCK | OFlags::CLOEXEC;
-    let resolve = ResolveFlags::NO_XDEV | ResolveFlags::NO_SYMLINKS;
-    let file = File::from(openat2(File::open(dir).ok()?, name, flags, Mode::empty(), resolve).ok()?);
-    let found = file.metadata().ok()?;
-    if !found.is_file() || found.len() > MAX_FILE_BYTES {
-        return None;
-    }
-
-    let mut content = Vec::new();
-    file.take(MAX_FILE_BYTES).read_to_end(&mut content).ok()?;
-    Some(content)
 }
 
 /// Like [`replace`], but first removes any bind mount on `path`. The sandbox bind-mounts a file that is a

@@ -4,6 +4,7 @@
 //! an option shares more. This protects against accidents, and is not a security boundary.
 //! `docs/reference/sandbox.md` lists what is isolated and what is shared.
 
+pub(crate) mod command_paths;
 mod dev;
 pub(crate) mod etc_overlay;
 pub(crate) mod host_identity;
@@ -16,13 +17,12 @@ pub mod shared_paths;
 mod system_dir_overlay;
 mod terminals;
 
-use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 use std::{env, fs, io};
 
 use rustix::fs::{CWD, OFlags};
 use rustix::io::Errno;
-use rustix::mount::{MountFlags, mount, mount_bind, mount_bind_recursive};
+use rustix::mount::{MountFlags, mount, mount_bind, mount_bind_recursive, open_tree};
 use rustix::process::{Pid, fchdir};
 use uo2cb_protocol::SERVICE;
 use uo2cb_sys::mountinfo::Mounts;
@@ -30,24 +30,25 @@ use uo2cb_sys::statx;
 
 use self::shared_paths::HostMounts;
 use crate::config::{Sandbox, TreeSource};
-use crate::disks::{Disk, file_disks, loop_images};
+use crate::disks::{Disk, loop_images, plug};
 use crate::dlm;
 use crate::file_server::StartingFileServer;
 use crate::kernel_modules::configfs_passthrough;
 use crate::namespaces::pid_offset::{PidOffset, inherit_pid_max};
 use crate::paths::{
-    CONFIG, DEBUGFS, DLM, PERSISTENT_ETC, RUNTIME_DIR, SYSFS, backup_mount, in_root, link_current_system,
+    CONFIG, DEBUGFS, DLM, INSTALLED_MARKER, LAYERS, PERSISTENT_ETC, RUNTIME_DIR, SYSFS, backup_mount,
+    in_root, link_current_system,
 };
 use crate::support::copy::copy_file;
 use crate::support::errors::with_path;
 use crate::support::mount_helpers::{
-    bind, create_mount_point, mount_tmpfs, stop_mount_propagation, switch_root,
+    CLONE_TREE, attach, bind, create_mount_point, mount_tmpfs, stop_mount_propagation, switch_root,
 };
 use crate::syscall_filter::host_mount_table::HostMountTable;
 
 /// Builds the new root directory and switches to it. This process must be alone in its mount namespace, and
-/// have only one thread. Returns the PID of the file server, and the descriptors that its disks need.
-pub(crate) fn build(sandbox: &Sandbox, disks: &[Disk], program: &Path) -> io::Result<(Pid, Vec<OwnedFd>)> {
+/// have only one thread. Returns the PID of the file server.
+pub(crate) fn build(sandbox: &Sandbox, disks: &mut Vec<Disk>, program: &Path) -> io::Result<Pid> {
     let cwd = env::current_dir();
     let cwd_fd = statx::open(CWD, ".", OFlags::empty());
     stop_mount_propagation().map_err(|errno| match errno {
@@ -63,16 +64,21 @@ pub(crate) fn build(sandbox: &Sandbox, disks: &[Disk], program: &Path) -> io::Re
     if sandbox.log.persistent {
         named.push(sandbox.log.path.clone());
     }
-    let shared = paths_to_share(sandbox, &named, disks);
+    let shared = paths_to_share(&named, disks, !sandbox.is_trial, !sandbox.is_trial);
     let host_mounts = HostMounts::open(&shared)?;
     let host_mount_table = HostMountTable::open()?;
     let pid_offset = if sandbox.is_trial { None } else { PidOffset::choose() };
-    let disk_file_systems = file_disks::file_systems(disks)?;
+    let sources =
+        disks.iter().map(|disk| open_tree(CWD, &disk.source, CLONE_TREE).map_err(with_path(&disk.source)));
+    let sources = sources.collect::<io::Result<Vec<_>>>()?;
 
     // Build the new root on top of /proc. This hides the host's /proc, which is the only host directory that
     // the new root does not need.
     let root = Path::new("/proc");
-    mount_tmpfs(root, "0755")?;
+    match &sandbox.trees {
+        TreeSource::Mounted { root: Some(file_system), .. } => attach(file_system, root)?,
+        _ => mount_tmpfs(root, "0755")?,
+    }
     mount_proc(&root.join("proc"))?;
     inherit_pid_max(&root.join("proc"));
     if let Some(offset) = pid_offset {
@@ -81,20 +87,16 @@ pub(crate) fn build(sandbox: &Sandbox, disks: &[Disk], program: &Path) -> io::Re
     let sysctls = proc_and_sys::protect_proc(&root.join("proc")).map_err(with_path(Path::new("/proc")))?;
     create_run_dir(root).map_err(with_path(Path::new("/run")))?;
 
-    // The file server needs these two mounts.
+    // The file server needs this mount.
     if let TreeSource::Mounted { runtime, .. } = &sandbox.trees {
         bind(runtime, &in_root(root, RUNTIME_DIR), true)?;
     }
-    if let Some(etc) = &sandbox.persistent_etc {
-        bind(etc, &in_root(root, PERSISTENT_ETC), true)?;
-    }
     let mut file_systems = vec![
-        proc_and_sys::sysfs_overlay(root, disks, sandbox).map_err(with_path(Path::new("/sys")))?,
+        proc_and_sys::sysfs_overlay(root, sandbox).map_err(with_path(Path::new("/sys")))?,
         proc_and_sys::sysctl_overlay(sandbox, sysctls),
         dlm::file_system(root, &sandbox.trees)?,
     ];
-    file_systems.extend(proc_files::lists(root, disks, &mounts)?);
-    file_systems.extend(disk_file_systems);
+    file_systems.extend(proc_files::lists(root, &mounts)?);
     let file_server = StartingFileServer::fork(root, file_systems)?;
     let copies = etc_overlay::start_copying(root)?;
     let mut file_server = file_server.wait()?;
@@ -112,19 +114,22 @@ pub(crate) fn build(sandbox: &Sandbox, disks: &[Disk], program: &Path) -> io::Re
     let has_legacy_link = !matches!(&sandbox.trees, TreeSource::Start { daemon, .. } if daemon.node.mainline);
     proc_and_sys::set_up_sys(root, has_legacy_link, &mounts).map_err(with_path(Path::new("/sys")))?;
 
-    let shm = if let TreeSource::Mounted { shm, .. } = &sandbox.trees { shm.as_ref() } else { None };
     let host_images = loop_images::find();
-    dev::populate(root, disks, shm, &mounts, &shared).map_err(with_path(Path::new("/dev")))?;
+    dev::populate(root, disks, &mounts, &shared).map_err(with_path(Path::new("/dev")))?;
 
     if subsystems {
         configfs_passthrough::bind_into_root(root, &named)?;
     }
     dlm::mount(root, &sandbox.trees).map_err(with_path(Path::new(DLM)))?;
 
+    if let Some(etc) = &sandbox.persistent_etc {
+        bind(etc, &in_root(root, PERSISTENT_ETC), true)?;
+    }
     if let Some((real, visible)) = &sandbox.data_dir {
         bind(real, &in_root(root, visible), true)?;
     }
     bind_mounted_trees(root, &sandbox.trees)?;
+    replacement_programs::keep_host_programs(root)?;
 
     copies.wait()?;
     switch_root(root)?;
@@ -135,7 +140,8 @@ pub(crate) fn build(sandbox: &Sandbox, disks: &[Disk], program: &Path) -> io::Re
     if let TreeSource::Start { cluster_conf: Some(conf), .. } = &sandbox.trees {
         conf.write(Path::new("/"))?;
     }
-    replacement_programs::install(program, sandbox).map_err(with_path(Path::new("/sbin")))?;
+    replacement_programs::install(program).map_err(with_path(Path::new("/sbin")))?;
+    fs::write(INSTALLED_MARKER, "")?;
 
     // Attach the shared paths last, so that none of the writes above can reach the host.
     host_mounts.attach()?;
@@ -156,24 +162,30 @@ pub(crate) fn build(sandbox: &Sandbox, disks: &[Disk], program: &Path) -> io::Re
         fchdir(cwd_fd)?;
     }
 
-    loop_images::protect(&host_images, &named, &shared)?;
+    loop_images::protect(host_images.iter().filter(|image| !named.contains(image)))?;
     for (file, copy) in &sandbox.replaced_files {
         bind(copy, file, false).map_err(with_path(file))?;
     }
     if let TreeSource::Mounted { config, sysfs, debugfs, .. } = &sandbox.trees {
         proc_files::unmount_other_nodes([config, sysfs, debugfs])?;
     }
-    crate::disks::partitions::publish(disks).map_err(with_path(Path::new("/dev")))?;
-    let images = file_disks::install(disks, &mut file_server).map_err(with_path(Path::new("/dev")))?;
+    for (index, source) in sources.into_iter().enumerate() {
+        plug::plug(disks, index, source).map_err(with_path(Path::new("/dev")))?;
+    }
     file_server.attach_in(Path::new("/"), "/proc")?;
     proc_files::cover_module_list()?;
-    Ok((file_server.pid, images))
+    Ok(file_server.pid)
 }
 
 /// The host paths that stay visible in the sandbox, given those that the user has `named`.
-fn paths_to_share(sandbox: &Sandbox, named: &[PathBuf], disks: &[Disk]) -> Vec<PathBuf> {
-    let mut shared = shared_paths::paths(named, !sandbox.is_trial);
-    shared_paths::warn_if_cwd_is_private(&shared, !sandbox.is_trial);
+fn paths_to_share(
+    named: &[PathBuf],
+    disks: &[Disk],
+    shares_project: bool,
+    copies_new_files: bool,
+) -> Vec<PathBuf> {
+    let mut shared = shared_paths::paths(named, shares_project);
+    shared_paths::warn_if_cwd_is_private(&shared, copies_new_files);
 
     // Do not share a host disk if the sandbox needs its path for a `--device` disk or partition. The host
     // disk would hide the sandbox's device.
@@ -203,7 +215,7 @@ fn bind_mounted_trees(root: &Path, trees: &TreeSource) -> io::Result<()> {
 }
 
 fn mount_proc(path: &Path) -> io::Result<()> {
-    fs::create_dir(path)?;
+    fs::create_dir_all(path)?;
     let flags = MountFlags::NOSUID | MountFlags::NODEV | MountFlags::NOEXEC;
     mount("proc", path, "proc", flags, None).map_err(|errno| {
         if crate::namespaces::probe::is_resource_shortage(errno) {
@@ -225,7 +237,13 @@ fn is_partition_suffix(suffix: &str) -> bool {
 /// there.
 fn create_run_dir(root: &Path) -> io::Result<()> {
     let run_dir = root.join("run");
+    // The layers are kept in the directory that the mount of /run covers, where no command sees them twice.
+    fs::create_dir_all(&run_dir)?;
+    let layers = open_tree(CWD, &run_dir, CLONE_TREE)?;
     mount_tmpfs(&run_dir, "0755")?;
+    fs::create_dir_all(in_root(root, LAYERS))?;
+    attach(&layers, &in_root(root, LAYERS))?;
+
     mount_tmpfs(&run_dir.join("lock"), "1777")?;
     for dir in ["world/sysfs", "uo2cb"] {
         fs::create_dir_all(run_dir.join(dir))?;

@@ -26,7 +26,7 @@ use uo2cb_sys::statx::{self, FileId};
 
 use super::shared_paths::can_hold_results;
 use super::system_dir_overlay::upper_layer_of;
-use crate::config::{Sandbox, TreeSource};
+use crate::config::Sandbox;
 use crate::paths::dir_entries;
 
 /// The extended attribute in which a copy records its [`Version`].
@@ -61,13 +61,14 @@ pub(super) fn restore_own_copy(path: &Path, root: &Path) -> bool {
     let (Ok(source), Some(root)) = (open_to_read(CWD, path.as_os_str()), open_dir(root)) else {
         return false;
     };
-    create(&root, name, &source, name).is_ok()
+    // A lab node has the file from an earlier boot.
+    !create(&root, name, &source, name).is_err_and(|error| error.kind() != io::ErrorKind::AlreadyExists)
 }
 
 /// A working directory that may be private to the sandbox.
 pub(crate) struct WorkingDir {
     path: PathBuf,
-    /// `None` in a joined sandbox, which outlives the command and keeps the files for the next one.
+    /// `None` on a lab node, which outlives the command and keeps the files for the next one.
     on_host: Option<OwnedFd>,
     /// The unchanged copies from earlier runs that the host has at the start.
     own_copies: BTreeMap<OsString, Version>,
@@ -77,15 +78,17 @@ impl WorkingDir {
     /// Must be called before the root is switched. Returns `None` if no file needs to be copied.
     pub(crate) fn open(sandbox: &Sandbox) -> Option<Self> {
         let path = std::env::current_dir().ok().filter(|path| can_hold_results(path) && !sandbox.is_trial)?;
-        if matches!(sandbox.trees, TreeSource::Joined) {
-            return Some(Self { path, on_host: None, own_copies: BTreeMap::new() });
-        }
-
         let own_copies = dir_entries(&path)
             .filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_file()))
             .filter_map(|entry| Some((entry.file_name(), Version::of_own_copy(&entry.path())?)))
             .collect();
         Some(Self { path, on_host: Some(open_dir(Path::new("."))?), own_copies })
+    }
+
+    /// Like [`open`](Self::open), for a directory whose new files only cause a warning.
+    pub(crate) fn on_lab_node() -> Option<Self> {
+        let path = std::env::current_dir().ok().filter(|path| path == Path::new("/"))?;
+        Some(Self { path, on_host: None, own_copies: BTreeMap::new() })
     }
 
     /// Must be called in the finished sandbox. Returns `None` if the directory is shared or read-only.

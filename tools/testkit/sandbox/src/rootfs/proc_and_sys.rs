@@ -15,12 +15,11 @@ use rustix::mount::{
 use uo2cb_sys::mountinfo::Mounts;
 
 use crate::config::{Net, Sandbox};
-use crate::disks::Disk;
 use crate::disks::listings::{self, SysfsEntries};
 use crate::file_server::FileSystem;
 use crate::file_server::sysctl_overlay::{self, SysctlOverlay};
 use crate::kernel_modules;
-use crate::paths::{CONFIG, DEBUGFS, KERNEL_SYSFS, PERSISTENT_ETC, SYSFS, WRITTEN_SETTINGS, in_root};
+use crate::paths::{CONFIG, DEBUGFS, KERNEL_SYSFS, SYSFS, WRITTEN_SETTINGS, in_root};
 use crate::support::errors::{ignore_missing, with_path};
 use crate::support::locked_mounts;
 use crate::support::mount_helpers::{CLONE_TREE, attach, bind_entries, mount_tmpfs};
@@ -49,11 +48,7 @@ const NAMESPACED_SYSCTLS: [&str; 16] = [
 const FUSE_CONNECTIONS: &str = "/sys/fs/fuse/connections";
 
 /// Mounts the kernel's sysfs in the new root, and returns the overlay that covers it.
-pub(super) fn sysfs_overlay(
-    root: &Path,
-    disks: &[Disk],
-    sandbox: &Sandbox,
-) -> io::Result<FileSystem<'static>> {
+pub(super) fn sysfs_overlay(root: &Path, sandbox: &Sandbox) -> io::Result<FileSystem<'static>> {
     let host_sys = Path::new("/sys");
     let kernel = in_root(root, KERNEL_SYSFS);
     fs::create_dir_all(&kernel)?;
@@ -65,12 +60,9 @@ pub(super) fn sysfs_overlay(
     }
 
     let mut overlay =
-        SysctlOverlay { kept: Some(written_settings_dir(sandbox, "sys")), ..SysctlOverlay::default() };
+        SysctlOverlay { kept: Some(Path::new(WRITTEN_SETTINGS).join("sys")), ..SysctlOverlay::default() };
     overlay.is_unlisted = Some(listings::is_hidden_disk);
-    let SysfsEntries { files, links, renamed } = SysfsEntries::of(disks);
-    overlay.texts.get_mut().extend(files.into_iter().map(|(path, text)| (path, text.into())));
-    overlay.links.extend(links);
-    overlay.names = renamed;
+    overlay.find_disks = Some(SysfsEntries::plugged);
     kernel_modules::add_to_sysfs(&mut overlay);
     if let Some(uuid) = sandbox.boot.product_uuid() {
         if kernel.join(PRODUCT_UUID).exists() {
@@ -142,17 +134,6 @@ fn bind_host_submounts(mounts: &Mounts, host_sys: &Path, new_sys: &Path) -> io::
     Ok(())
 }
 
-/// The directory in which a lab node stores the values written to /sys or /proc/sys. `tree` is "sys" or
-/// "proc". All commands on the node share these values until the node reboots. Returns `None` outside a lab.
-pub(super) fn boot_state_dir(sandbox: &Sandbox, tree: &str) -> Option<PathBuf> {
-    let dir = Path::new(PERSISTENT_ETC).join("kernel").join(sandbox.boot.boot_id()).join(tree);
-    sandbox.persistent_etc.is_some().then_some(dir)
-}
-
-fn written_settings_dir(sandbox: &Sandbox, tree: &str) -> PathBuf {
-    boot_state_dir(sandbox, tree).unwrap_or_else(|| Path::new(WRITTEN_SETTINGS).join(tree))
-}
-
 fn remount_read_only(path: &Path) -> io::Result<()> {
     let flags = MountFlags::NOSUID | MountFlags::NODEV | MountFlags::NOEXEC;
     mount_remount(path, MountFlags::BIND | MountFlags::RDONLY | flags, c"").map_err(with_path(path))
@@ -194,8 +175,11 @@ pub(super) fn sysctl_overlay(sandbox: &Sandbox, sysctls: OwnedFd) -> FileSystem<
     if sandbox.net != Net::Host {
         own.push("net".into());
     }
-    let mut overlay =
-        SysctlOverlay { own, kept: Some(written_settings_dir(sandbox, "proc")), ..SysctlOverlay::default() };
+    let mut overlay = SysctlOverlay {
+        own,
+        kept: Some(Path::new(WRITTEN_SETTINGS).join("proc")),
+        ..SysctlOverlay::default()
+    };
     let texts = [
         ("fs/ocfs2/nm/hb_ctl_path", "/sbin/ocfs2_hb_ctl\n".to_owned()),
         ("kernel/random/boot_id", format!("{}\n", sandbox.boot.boot_id())),

@@ -14,7 +14,8 @@ use uo2cb_fusefs::SUBTYPE;
 use uo2cb_sys::mountinfo::{Mounts, unescape};
 use uo2cb_sys::statx;
 
-use crate::disks::{Disk, listings};
+use crate::disks::listings;
+use crate::disks::plug::Record;
 use crate::file_server::{FileSystem, INIT, generated_file, sandbox_mounts};
 use crate::kernel_modules;
 use crate::paths::{CONFIG, DEBUGFS, MODULE_LIST, backup_mount, in_root};
@@ -24,19 +25,22 @@ const FILE_SYSTEMS: &str = "/proc/filesystems";
 const KERNEL_MODULE_LIST: &str = "/proc/modules";
 
 /// The generated files. `host` has the host's mounts.
-pub(super) fn lists(root: &Path, disks: &[Disk], host: &Mounts) -> io::Result<Vec<FileSystem<'static>>> {
-    let names: Vec<_> =
-        disks.iter().filter_map(|disk| Some((disk.kernel_name()?.to_owned(), disk.name.clone()))).collect();
+pub(super) fn lists(root: &Path, host: &Mounts) -> io::Result<Vec<FileSystem<'static>>> {
     let mut lists = Vec::new();
-    for (path, name_column, added) in
-        [("/proc/partitions", 3, listings::unlisted(disks)), ("/proc/diskstats", 2, String::new())]
+    for (path, name_column, has_file_disks) in [("/proc/partitions", 3, true), ("/proc/diskstats", 2, false)]
     {
+        let filter = move |text: &str| {
+            let disks = Record::all();
+            let names = disks.iter().filter_map(|disk| Some((disk.kernel_name.clone()?, disk.name.clone())));
+            let mut list =
+                listings::visible_disks(&listings::rename(text, &Vec::from_iter(names)), name_column);
+            if has_file_disks {
+                list.extend(disks.into_iter().map(|disk| disk.partitions_line));
+            }
+            list
+        };
         // No file can be added to /proc.
         if in_root(root, path).exists() {
-            let names = names.clone();
-            let filter = move |text: &str| {
-                listings::visible_disks(&listings::rename(text, &names), name_column) + &added
-            };
             lists.push(filtered(path, path, filter));
         }
     }
@@ -46,8 +50,7 @@ pub(super) fn lists(root: &Path, disks: &[Disk], host: &Mounts) -> io::Result<Ve
     lists.push(filtered(MODULE_LIST, KERNEL_MODULE_LIST, kernel_modules::proc_modules));
 
     let inherited_trees = inherited_trees(host);
-    let disks: Vec<_> = disks.iter().map(Disk::path).collect();
-    lists.push(generated("/proc/mounts", Box::new(move |thread| mounts(thread, &inherited_trees, &disks))));
+    lists.push(generated("/proc/mounts", Box::new(move |thread| mounts(thread, &inherited_trees))));
     Ok(lists)
 }
 
@@ -133,8 +136,9 @@ fn is_tree(kind: &[u8]) -> bool {
 const INTERNAL_MOUNTS: [&[u8]; 3] = [b" /proc/", b" /run/world/", b" fuse.apart "];
 
 /// Generates /proc/mounts for the reading thread. The uo2cb trees appear with the types of the kernel's file
-/// systems. The `disks` do not appear as mount points.
-fn mounts(thread: u32, inherited_trees: &[PathBuf], disks: &[PathBuf]) -> Vec<u8> {
+/// systems. The disks do not appear as mount points.
+fn mounts(thread: u32, inherited_trees: &[PathBuf]) -> Vec<u8> {
+    let disks: Vec<_> = Record::all().iter().map(Record::path).collect();
     let table = |pid: u32| fs::read(format!("/proc/{pid}/mounts")).ok();
     let table = table(thread).or_else(|| table(INIT)).unwrap_or_default();
 

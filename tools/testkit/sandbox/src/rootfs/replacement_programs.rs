@@ -17,20 +17,23 @@ use uo2cb_sys::error::CommandError;
 use uo2cb_sys::procfs::fd_path;
 use uo2cb_sys::{statx, which};
 
-use super::proc_and_sys;
-use crate::config::Sandbox;
 use crate::kernel_modules::{CONFIGFS, DLMFS, NODE_MANAGER, modprobe, removed_marker};
-use crate::paths::{CONFIG, DEBUGFS, DLM, INTERNAL_DIR, STATE, backup_mount, empty_mount};
+use crate::paths::{
+    CONFIG, DEBUGFS, DLM, INTERNAL_DIR, LAYERS, STATE, backup_mount, empty_mount, in_root, is_first_boot,
+};
 use crate::services;
 use crate::support::errors::with_path;
 use crate::support::host_programs::{HOST_PROGRAMS, exec, host_program};
-use crate::support::mount_helpers::{bind, bind_entries, make_copy_on_write, mount_tmpfs};
+use crate::support::mount_helpers::{bind, bind_entries, bind_read_only, make_copy_on_write, mount_tmpfs};
 use crate::support::unshare::is_setgroups_denied;
 
 /// This executable, at a path that every user of the sandbox can reach.
 const EXECUTABLE: &str = "/run/world/uo2cb";
 /// The first argument of a helper call. The helper's name, the script's `$0` and the script's arguments follow.
 const HELPER_FLAG: &str = "--sandbox-helper";
+
+/// The directories besides /sbin that may have a replaced program.
+const OTHER_DIRS: [&str; 3] = ["/usr/sbin", "/usr/bin", "/bin"];
 
 /// Implements a replaced program, and returns its exit status.
 type Helper = fn(&[String]) -> Result<u8, CommandError>;
@@ -97,9 +100,21 @@ exit 0
     )
 }
 
+/// Makes the host's programs available in `root` under their usual names. The name matters, because kmod is a
+/// multi-call binary that selects its function by name.
+pub(crate) fn keep_host_programs(root: &Path) -> io::Result<()> {
+    for (name, _) in HELPERS {
+        let mut candidates = ["/sbin"].into_iter().chain(OTHER_DIRS).map(|dir| Path::new(dir).join(name));
+        if let Some(host) = candidates.find_map(|path| fs::canonicalize(path).ok()) {
+            bind_read_only(&host, &in_root(root, HOST_PROGRAMS).join(name), false)?;
+        }
+    }
+    Ok(())
+}
+
 /// Installs the replacements in /sbin. They also cover any programs of the same names in /bin, /usr/bin and
 /// /usr/sbin.
-pub(crate) fn install(program: &Path, sandbox: &Sandbox) -> io::Result<()> {
+pub(crate) fn install(program: &Path) -> io::Result<()> {
     let target = Path::new("/sbin");
     if !target.is_dir() {
         // Some systems have no /sbin. Creating it does not affect the host, because the root directory is
@@ -109,24 +124,19 @@ pub(crate) fn install(program: &Path, sandbox: &Sandbox) -> io::Result<()> {
     }
 
     let sbin = fs::canonicalize(target).map_err(with_path(target))?;
-    let mut others: Vec<_> =
-        ["/usr/sbin", "/usr/bin", "/bin"].into_iter().filter_map(|dir| fs::canonicalize(dir).ok()).collect();
+    let mut others: Vec<_> = OTHER_DIRS.into_iter().filter_map(|dir| fs::canonicalize(dir).ok()).collect();
     others.dedup();
     others.retain(|dir| *dir != sbin);
 
     let mut scripts = standalone_scripts();
     for (name, _) in HELPERS {
-        // Make the host's program available under its usual name. The name matters, because kmod is a
-        // multi-call binary that selects its function by name.
-        if let Some(host) =
-            [&sbin].into_iter().chain(&others).find_map(|dir| fs::canonicalize(dir.join(name)).ok())
-        {
-            bind(&host, &Path::new(HOST_PROGRAMS).join(name), false)?;
-        }
         scripts.push((name, format!("#!/bin/sh\nexec {EXECUTABLE} {HELPER_FLAG} {name} \"$0\" \"$@\"\n")));
     }
 
-    if make_copy_on_write(&sbin, &Path::new(INTERNAL_DIR).join("sbin")).is_err() {
+    // On a later boot, a lab node still has the replacements, or what its commands have put in their place.
+    let mut is_installed = !is_first_boot(Path::new("/"));
+    if make_copy_on_write(&sbin, &Path::new(LAYERS).join("sbin")).is_err() {
+        is_installed = false;
         // Fall back on a tmpfs with bind mounts. An ordinary user cannot mount an overlay on a directory that
         // has mounts below it, as is the case in some containers.
         let private = Path::new(INTERNAL_DIR).join("own-sbin");
@@ -139,12 +149,14 @@ pub(crate) fn install(program: &Path, sandbox: &Sandbox) -> io::Result<()> {
 
     for (name, script) in scripts {
         let path = sbin.join(name);
-        // Remove the old file first. It may be a symlink or hard link to a multi-call binary, which the write
-        // would overwrite.
-        let _ = fs::remove_file(&path);
-        fs::write(&path, script)?;
-        fs::set_permissions(&path, Permissions::from_mode(0o755))?;
-        for other in others.iter().map(|dir| dir.join(name)) {
+        if !is_installed {
+            // Remove the old file first. It may be a symlink or hard link to a multi-call binary, which the write
+            // would overwrite.
+            let _ = fs::remove_file(&path);
+            fs::write(&path, script)?;
+            fs::set_permissions(&path, Permissions::from_mode(0o755))?;
+        }
+        for other in others.iter().filter(|_| path.exists()).map(|dir| dir.join(name)) {
             // Open with `O_NOFOLLOW`, so that the mount covers a symlink itself and not its target.
             if let Ok(entry) = statx::open(CWD, &other, OFlags::NOFOLLOW) {
                 mount_bind(&path, fd_path(&entry)).map_err(with_path(&other))?;
@@ -152,13 +164,7 @@ pub(crate) fn install(program: &Path, sandbox: &Sandbox) -> io::Result<()> {
         }
     }
 
-    match proc_and_sys::boot_state_dir(sandbox, "state") {
-        Some(shared) => {
-            fs::create_dir_all(&shared)?;
-            symlink(shared, STATE)?;
-        }
-        None => fs::create_dir(STATE)?,
-    }
+    fs::create_dir(STATE)?;
     services::set_up()
 }
 
@@ -192,6 +198,8 @@ fn install_executable(program: &Path, sbin: &Path) -> io::Result<()> {
 
     // Make `uo2cb` available even if it is not on the caller's PATH.
     if !sbin.join("uo2cb").exists() {
+        // The link of an earlier boot may have lost its target.
+        let _ = fs::remove_file(sbin.join("uo2cb"));
         symlink(if program.exists() { program } else { Path::new(EXECUTABLE) }, sbin.join("uo2cb"))?;
     }
     Ok(())

@@ -4,16 +4,13 @@
 //! - The user's data, for example below /var or /usr.
 //! - The paths named in command-line options.
 
-use std::ffi::CString;
 use std::os::fd::OwnedFd;
-use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::{env, fs, io};
 
 use rustix::fs::{Access, CWD, FileType, StatVfs, StatVfsMountFlags, access, fstat, fstatvfs, statvfs};
-use rustix::mount::{MoveMountFlags, UnmountFlags, move_mount, open_tree, unmount};
-use rustix::thread::UnshareFlags;
+use rustix::mount::{UnmountFlags, open_tree, unmount};
 use uo2cb_sys::error::{CommandError, warn};
 use uo2cb_sys::escape::escape_path;
 
@@ -21,9 +18,7 @@ use super::etc_overlay::PRIVATE_DIRS;
 use super::terminals;
 use crate::paths::{CONFIG, DLM, INTERNAL_DIR, RUN_MEDIA, RUNTIME_DIR, dir_entries, is_system};
 use crate::support::errors::with_path;
-use crate::support::mount_helpers::{CLONE_TREE, create_mount_point, stop_mount_propagation};
-use crate::support::run_in_child;
-use crate::support::unshare::unshare;
+use crate::support::mount_helpers::{CLONE_TREE, attach, create_mount_point};
 
 /// The names of system directories. A path stays private if all of its components are in this list, as in
 /// /usr/local/bin. That holds even for the working or home directory. A leading /var is ignored, so /var/lib
@@ -36,7 +31,7 @@ const STANDARD_NAMES: [&str; 18] = [
 /// The system directories in which each subdirectory is a project.
 const PROJECT_PARENTS: [&str; 3] = ["/opt", "/usr/local/src", "/usr/src"];
 
-const VAR_TMP: &str = "/var/tmp";
+pub(super) const VAR_TMP: &str = "/var/tmp";
 
 /// Canonicalizes the paths given with `--share`. Fails for a path that does not exist, or that would hide
 /// files that the sandbox emulates.
@@ -93,7 +88,7 @@ fn project_dir(cwd: PathBuf) -> PathBuf {
     cwd.ancestors().find(is_project).filter(|project| can_be_data(project)).unwrap_or(&cwd).to_owned()
 }
 
-fn is_private(path: &Path) -> bool {
+pub(super) fn is_private(path: &Path) -> bool {
     let is_top_level_file = path.parent() == Some(Path::new("/")) && !path.is_dir();
     is_system(path) || path.starts_with("/run") || path.starts_with("/dev") || is_top_level_file
 }
@@ -111,7 +106,7 @@ pub(crate) fn warn_if_cwd_is_private(shared: &[PathBuf], copies_new_files: bool)
         };
         let cwd = escape_path(&cwd);
         warn(&format!(
-            "changes to the system directory {cwd} are discarded{exception}; to keep them, use --share"
+            "changes to the system directory {cwd} do not reach the host{exception}; to share it, use --share"
         ));
     }
 }
@@ -143,43 +138,16 @@ fn can_be_data(path: &Path) -> bool {
 }
 
 /// Detached copies of the host's mounts at some paths.
-pub struct HostMounts {
-    mounts: Vec<(PathBuf, OwnedFd)>,
-    is_for_new_sandbox: bool,
-}
+pub(super) struct HostMounts(pub(super) Vec<(PathBuf, OwnedFd)>);
 
 impl HostMounts {
     /// Copies the mounts at `paths`. Must be called in the sandbox's mount namespace, before pivot_root(2).
-    pub(crate) fn open(paths: &[PathBuf]) -> io::Result<Self> {
-        Self::open_with(paths, true, |path| Ok(open_tree(CWD, path, CLONE_TREE)?))
+    pub(super) fn open(paths: &[PathBuf]) -> io::Result<Self> {
+        Self::open_with(paths, |path| Ok(open_tree(CWD, path, CLONE_TREE)?))
     }
 
-    /// Copies the mounts for a command that joins a running sandbox. Must be called on the host.
-    pub fn open_for_join(named: &[PathBuf]) -> io::Result<Self> {
-        let mut paths = paths(named, true);
-        warn_if_cwd_is_private(&paths, false);
-        // Every sandbox already shares /var/tmp.
-        paths.retain(|path| path != Path::new(VAR_TMP));
-
-        Self::open_with(&paths, false, |path| {
-            let path = CString::new(path.as_os_str().as_bytes())?;
-            let job = || {
-                if unshare(UnshareFlags::NEWNS).is_err() {
-                    unshare(UnshareFlags::NEWUSER | UnshareFlags::NEWNS)?;
-                }
-                // Stop propagation before open_tree(2) clones the mount. Otherwise, mounts made in the
-                // sandbox could propagate from the clone to the host.
-                stop_mount_propagation()?;
-                open_tree(CWD, path.as_c_str(), CLONE_TREE)
-            };
-            // SAFETY: the job only makes system calls.
-            unsafe { run_in_child::open(job) }
-        })
-    }
-
-    fn open_with(
+    pub(super) fn open_with(
         paths: &[PathBuf],
-        is_for_new_sandbox: bool,
         clone: impl Fn(&Path) -> io::Result<OwnedFd>,
     ) -> io::Result<Self> {
         let mut mounts = Vec::new();
@@ -193,40 +161,40 @@ impl HostMounts {
                 Err(error) => return Err(with_path(path)(error)),
             }
         }
-        Ok(Self { mounts, is_for_new_sandbox })
+        Ok(Self(mounts))
     }
 
-    /// Attaches the copied host mounts at their paths in the sandbox. Skips paths that are already shared.
-    pub fn attach(self) -> io::Result<()> {
-        for (path, tree) in &self.mounts {
-            attach(path, tree, self.is_for_new_sandbox).map_err(with_path(path))?;
+    /// Attaches the copied host mounts at their paths in a new sandbox. Skips paths that are already shared.
+    pub(super) fn attach(self) -> io::Result<()> {
+        for (path, tree) in &self.0 {
+            let attached = match is_shared(path, tree) {
+                Ok(false) if terminals::is_pseudo_terminal(path) => {
+                    terminals::attach(path, tree, true).map(drop)
+                }
+                Ok(false) => attach_at(path, tree),
+                other => other.map(drop),
+            };
+            attached.map_err(with_path(path))?;
         }
         Ok(())
     }
 }
 
-fn attach(path: &Path, tree: &OwnedFd, is_new_sandbox: bool) -> io::Result<()> {
+/// Whether the sandbox already has the host's `tree` at `path`.
+pub(super) fn is_shared(path: &Path, tree: &OwnedFd) -> io::Result<bool> {
     let host = fstat(tree)?;
     let restrictions = |found: StatVfs| found.f_flag & (StatVfsMountFlags::RDONLY | StatVfsMountFlags::NODEV);
-    match fs::metadata(path) {
-        // An earlier command shared this path, and the host has since deleted and recreated it.
-        Ok(found) if found.nlink() == 0 => unmount(path, UnmountFlags::DETACH)?,
-        Ok(found)
-            if (found.dev(), found.ino()) == (host.st_dev, host.st_ino)
-                && restrictions(statvfs(path)?) == restrictions(fstatvfs(tree)?) =>
-        {
-            return Ok(());
-        }
-        _ => {}
-    }
+    Ok(fs::metadata(path).is_ok_and(|found| (found.dev(), found.ino()) == (host.st_dev, host.st_ino))
+        && restrictions(statvfs(path)?) == restrictions(fstatvfs(tree)?))
+}
 
-    let point = if terminals::is_pseudo_terminal(path) {
-        terminals::create_mount_point_for(path, is_new_sandbox)?
-    } else {
-        create_mount_point(path, FileType::from_raw_mode(host.st_mode).is_dir())?;
-        path.into()
-    };
-    Ok(move_mount(tree, c"", CWD, point, MoveMountFlags::MOVE_MOUNT_F_EMPTY_PATH)?)
+pub(super) fn attach_at(path: &Path, tree: &OwnedFd) -> io::Result<()> {
+    // An earlier command may have shared this path, and the host may have deleted and recreated it since.
+    if fs::metadata(path).is_ok_and(|found| found.nlink() == 0) {
+        unmount(path, UnmountFlags::DETACH)?;
+    }
+    create_mount_point(path, FileType::from_raw_mode(fstat(tree)?.st_mode).is_dir())?;
+    attach(tree, path)
 }
 
 #[cfg(test)]

@@ -1,8 +1,9 @@
 //! Makes the operating system's directories copy-on-write, or read-only where that is impossible.
 
 use std::ffi::OsString;
+use std::hash::{DefaultHasher, Hash, Hasher};
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
-use std::os::unix::fs::MetadataExt;
+use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
@@ -10,23 +11,21 @@ use rustix::fs::{Access, access};
 use uo2cb_sys::mountinfo::{Mount, Mounts};
 
 use super::new_files::restore_own_copy;
-use crate::paths::{INTERNAL_DIR, dir_entries, in_root, is_system};
+use crate::paths::{LAYERS, dir_entries, in_root, is_first_boot, is_system};
 use crate::support::errors::{ignore_missing, with_path};
 use crate::support::{copy, mount_helpers};
 
 /// The size limit for copying a file that is a mount point. A larger file is bind-mounted read-only.
 const MAX_COPY_BYTES: u64 = 4 << 20;
 
-/// The directory in [`INTERNAL_DIR`] that has a subdirectory for each overlay.
-const LAYERS: &str = "layers";
-/// The file in such a subdirectory that names the overlay's mount point.
+/// The file in an overlay's subdirectory of [`LAYERS`] that names its mount point.
 const POINT_FILE: &str = "point";
 
 /// If the sandbox's directory `dir` is in one of the overlays, returns its upper layer, and the path of `dir` in it.
 /// That path exists only after a change in `dir`.
 pub(super) fn upper_layer_of(dir: &Path) -> Option<(PathBuf, PathBuf)> {
     let device = |path: &Path| fs::metadata(path).ok().map(|found| found.dev());
-    dir_entries(&Path::new(INTERNAL_DIR).join(LAYERS)).find_map(|layer| {
+    dir_entries(Path::new(LAYERS)).find_map(|layer| {
         let point = PathBuf::from(OsString::from_vec(fs::read(layer.path().join(POINT_FILE)).ok()?));
         let relative = dir.strip_prefix(&point).ok()?;
         (device(&point)? == device(dir)?).then(|| (layer.path().join("upper"), relative.to_owned()))
@@ -36,7 +35,7 @@ pub(super) fn upper_layer_of(dir: &Path) -> Option<(PathBuf, PathBuf)> {
 /// Fills the new root directory with the host's top-level entries, except for those in `omitted`. Mounts at
 /// or below a `shared` path are left to [`super::shared_paths`].
 pub(super) fn populate(root: &Path, omitted: &[&str], mounts: &Mounts, shared: &[PathBuf]) -> io::Result<()> {
-    let mut builder = Builder { root, mounts, shared, overlays: 0 };
+    let builder = Builder { root, mounts, shared };
     for entry in fs::read_dir("/")? {
         let entry = entry?;
         if omitted.iter().any(|name| entry.file_name() == *name) {
@@ -46,18 +45,22 @@ pub(super) fn populate(root: &Path, omitted: &[&str], mounts: &Mounts, shared: &
         let path = entry.path();
         let kind = entry.file_type()?;
         let target = in_root(root, &path);
-        let added = if kind.is_symlink() {
+        let added = if kind.is_symlink() && !is_first_boot(root) {
+            Ok(())
+        } else if kind.is_symlink() {
+            // An interrupted first boot may have created it.
+            let _ = fs::remove_file(&target);
             fs::read_link(&path).and_then(|link| std::os::unix::fs::symlink(link, &target))
         } else if kind.is_file() && !shared.contains(&path) && restore_own_copy(&path, root) {
             Ok(())
         } else if !kind.is_dir() {
             mount_helpers::bind_read_only(&path, &target, false)
         } else if is_system(&path) {
-            fs::create_dir(&target).and_then(|()| builder.directory(&path, true))
+            fs::create_dir_all(&target).and_then(|()| builder.directory(&path, true))
         } else if path == Path::new("/root") && access(&path, Access::EXEC_OK).is_err() {
             // Provide an empty /root, because this user cannot enter the host's. The user is root in the
             // sandbox, so programs such as Ansible need to write there.
-            mount_helpers::mount_tmpfs(&target, "0700")
+            fs::DirBuilder::new().recursive(true).mode(0o700).create(&target)
         } else {
             mount_helpers::bind(&path, &target, true)
         };
@@ -71,15 +74,15 @@ struct Builder<'a> {
     /// The host's mounts.
     mounts: &'a Mounts,
     shared: &'a [PathBuf],
-    overlays: usize,
 }
 
 impl Builder<'_> {
     /// Adds the host's directory `path` and the mounts below it to the new root.
-    fn directory(&mut self, path: &Path, try_overlay: bool) -> io::Result<()> {
+    fn directory(&self, path: &Path, try_overlay: bool) -> io::Result<()> {
         let target = in_root(self.root, path);
-        self.overlays += 1;
-        let scratch = in_root(self.root, INTERNAL_DIR).join(LAYERS).join(self.overlays.to_string());
+        let mut name = DefaultHasher::new();
+        path.hash(&mut name);
+        let scratch = in_root(self.root, LAYERS).join(format!("{:016x}", name.finish()));
 
         // Bind the directory read-only if an overlay is useless or cannot be mounted. An overlay keeps the
         // permissions, so it is useless if this user may not write to the directory. Mounting fails if
@@ -105,18 +108,22 @@ impl Builder<'_> {
         Ok(())
     }
 
-    fn submount(&mut self, mount: &Mount) -> io::Result<()> {
+    fn submount(&self, mount: &Mount) -> io::Result<()> {
         let path = &mount.point;
         let target = in_root(self.root, &mount.point);
         if target.is_dir() {
             return self.directory(path, is_local(mount));
         }
-        if fs::metadata(path).is_ok_and(|found| found.is_file() && found.len() <= MAX_COPY_BYTES) {
-            // Copy a small file instead of bind-mounting it, so that programs can replace it by rename(2).
-            fs::remove_file(&target)?;
-            return copy::copy_file(path, &target);
+        if !fs::metadata(path).is_ok_and(|found| found.is_file() && found.len() <= MAX_COPY_BYTES) {
+            return mount_helpers::bind_read_only(path, &target, false);
         }
-        mount_helpers::bind_read_only(path, &target, false)
+
+        // Copy a small file instead of bind-mounting it, so that programs can replace it by rename(2).
+        if is_first_boot(self.root) {
+            fs::remove_file(&target)?;
+            copy::copy_file(path, &target)?;
+        }
+        Ok(())
     }
 }
 

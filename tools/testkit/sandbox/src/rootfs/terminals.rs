@@ -6,6 +6,7 @@
 use std::ffi::OsString;
 use std::fs::{self, File};
 use std::io;
+use std::os::fd::OwnedFd;
 use std::os::unix::ffi::OsStringExt;
 use std::os::unix::fs::{OpenOptionsExt, symlink};
 use std::path::{Path, PathBuf};
@@ -14,7 +15,7 @@ use rustix::mount::{MountFlags, UnmountFlags, mount, unmount};
 use rustix::stdio::{stderr, stdin, stdout};
 use rustix::termios::ttyname;
 
-use crate::support::mount_helpers::{bind, create_mount_point};
+use crate::support::mount_helpers::{self, bind, create_mount_point};
 
 const PTS: &str = "/dev/pts";
 
@@ -45,13 +46,11 @@ pub(super) fn is_pseudo_terminal(path: &Path) -> bool {
     path.parent() == Some(Path::new(PTS))
 }
 
-/// Creates a mount point for the host's terminal at `path`, in a sandbox with its own devpts.
-///
-/// In a new sandbox, the terminal keeps its name. In a running one, that name may be taken, so the terminal gets
-/// another one in /dev, where ttyname(3) finds it.
-pub(super) fn create_mount_point_for(path: &Path, is_new_sandbox: bool) -> io::Result<PathBuf> {
-    if is_new_sandbox && reserve(path).is_ok() {
-        return Ok(path.into());
+/// Attaches the host's terminal at `path` in a sandbox with its own devpts. Returns whether it has kept its name, which
+/// it can only with `may_reserve`. Otherwise it gets another one in /dev, where ttyname(3) finds it.
+pub(super) fn attach(path: &Path, terminal: &OwnedFd, may_reserve: bool) -> io::Result<bool> {
+    if may_reserve && reserve(path).is_ok() {
+        return mount_helpers::attach(terminal, path).map(|()| true);
     }
 
     let other =
@@ -59,7 +58,7 @@ pub(super) fn create_mount_point_for(path: &Path, is_new_sandbox: bool) -> io::R
     // An earlier terminal may have had this number.
     let _ = unmount(&other, UnmountFlags::DETACH);
     create_mount_point(&other, false)?;
-    Ok(other)
+    mount_helpers::attach(terminal, &other).map(|()| false)
 }
 
 /// Allocates the terminal at `path` until this process exits. The kernel always allocates the lowest free number.

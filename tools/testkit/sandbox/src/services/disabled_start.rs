@@ -21,11 +21,8 @@ pub(crate) fn state_file() -> PathBuf {
     Path::new(STATE).join("o2cb-disabled-start")
 }
 
-/// Records the start at boot. On a lab node, only the first command of each boot does so.
+/// Records the start at boot.
 pub(super) fn record_boot() -> io::Result<()> {
-    if state_file().exists() {
-        return Ok(());
-    }
     let starts_at_boot = |unit: Unit| applies_to(&unit) && unit_enablement::state(&unit) == "enabled";
     record(Unit::load(O2CB).is_ok_and(starts_at_boot))
 }

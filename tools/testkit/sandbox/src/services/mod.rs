@@ -29,8 +29,7 @@ pub(crate) fn configuration_dirs() -> impl Iterator<Item = &'static str> {
     [unit::LOCAL_UNITS, unit::RUNTIME_UNITS].into_iter().chain(unit_enablement::RUNLEVEL_DIRECTORIES)
 }
 
-/// Makes PID 1 appear as systemd, and restores which units are enabled or masked. Call this after /etc has
-/// been made private.
+/// Makes PID 1 appear as systemd. Call this after /etc has been made private.
 pub(crate) fn set_up() -> io::Result<()> {
     // Ansible selects its service backend according to /proc/1/comm.
     let name = Path::new(INTERNAL_DIR).join("init-name");
@@ -39,7 +38,6 @@ pub(crate) fn set_up() -> io::Result<()> {
     // Without this directory, Salt assumes an image that is being built, and reports success for a service
     // that it has not started.
     fs::create_dir_all(unit::RUNTIME_UNITS)?;
-    unit_enablement::restore().map_err(|fail| io::Error::other(fail.message))?;
     disabled_start::hook_init_script()?;
     disabled_start::record_boot()
 }

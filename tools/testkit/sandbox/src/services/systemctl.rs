@@ -139,7 +139,6 @@ impl SystemctlOptions {
             }
             "enable" | "reenable" | "disable" | "mask" | "unmask" => {
                 let status = self.install(&service)?;
-                unit_enablement::store(unit, command)?;
                 match command {
                     _ if status != 0 || !self.now => Ok(status),
                     "enable" | "reenable" => perform(service, "start"),

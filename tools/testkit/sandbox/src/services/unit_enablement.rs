@@ -6,9 +6,7 @@ use std::{fs, io};
 
 use uo2cb_sys::error::CommandError;
 
-use super::o2cb_state::SERVICES;
 use super::unit::{LOCAL_UNITS, Unit, file_names};
-use crate::paths::PERSISTENT_ETC;
 
 pub(super) const RUNLEVEL_DIRECTORIES: [&str; 4] = ["/etc/rc2.d", "/etc/rc3.d", "/etc/rc4.d", "/etc/rc5.d"];
 /// Pairs of an `[Install]` key and a directory suffix. For example, enabling a unit with `WantedBy=X` creates
@@ -25,47 +23,6 @@ pub(super) fn state(unit: &Unit) -> &'static str {
         None => RUNLEVEL_DIRECTORIES.iter().any(|directory| runlevel_link(unit, directory, 'S').is_some()),
     };
     if enabled { "enabled" } else { "disabled" }
-}
-
-/// The file in which a lab node stores one `setting` ("enabled" or "masked") of the unit `name`. The usual
-/// symlinks in /etc would not persist, because each command on a node has its own /etc.
-fn stored_setting(name: &str, setting: &str) -> PathBuf {
-    Path::new(PERSISTENT_ETC).join(format!("{name}.{setting}"))
-}
-
-/// Records that `command` has enabled, disabled, masked or unmasked `unit`, so that later sandboxes on the
-/// same lab node see the change. Only `o2cb` and `ocfs2` are recorded.
-pub(super) fn store(unit: &Unit, command: &str) -> Result<(), CommandError> {
-    if !Path::new(PERSISTENT_ETC).is_dir() || !SERVICES.contains(&unit.name.as_str()) {
-        return Ok(());
-    }
-    let path = stored_setting(&unit.name, if command.ends_with("mask") { "masked" } else { "enabled" });
-    let value = !matches!(command, "unmask" | "disable");
-    fs::write(&path, value.to_string()).map_err(|error| CommandError::at(&path, error))
-}
-
-/// Applies the settings that [`store`] has stored.
-pub(super) fn restore() -> Result<(), CommandError> {
-    for name in SERVICES {
-        let read = |setting| fs::read_to_string(stored_setting(name, setting)).ok()?.parse::<bool>().ok();
-        let masked = read("masked");
-        if let Some(enabled) = read("enabled") {
-            if masked.is_some() {
-                set_masked(&Unit::load(name)?, false)?;
-            }
-            let unit = Unit::load(name)?;
-            // The unit may be missing. Each command has its own /etc, so an earlier command may have had a
-            // unit that this one lacks.
-            if unit.exists() && !unit.masked {
-                set_enabled(&unit, enabled)?;
-            }
-        }
-
-        if let Some(masked) = masked {
-            set_masked(&Unit::load(name)?, masked)?;
-        }
-    }
-    Ok(())
 }
 
 /// The symlinks to `unit` in the `.wants` and `.requires` directories of other units.

@@ -1,5 +1,6 @@
 //! Building blocks that several parts of the sandbox use. They know nothing of those parts.
 
+pub(crate) mod background;
 pub(crate) mod block_devices;
 pub(crate) mod copy;
 pub(crate) mod errors;

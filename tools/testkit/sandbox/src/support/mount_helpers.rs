@@ -167,12 +167,15 @@ pub(crate) fn is_copy_on_write(dir: &Path) -> bool {
 pub(crate) fn mount_overlay(lower: &Path, target: &Path, scratch: &Path) -> io::Result<()> {
     let upper = scratch.join("upper");
     let work = scratch.join("work");
-    fs::create_dir_all(&upper)?;
-    fs::create_dir_all(&work)?;
-    copy_owner_and_mode(lower, &upper)?;
+    if !work.exists() {
+        fs::create_dir_all(&upper)?;
+        copy_owner_and_mode(lower, &upper)?;
+        fs::create_dir(&work)?;
+    }
 
+    // With an index, the kernel would refuse the layer while the overlay of a lab node's last boot is being unmounted.
     let mut options =
-        format!("upperdir={},workdir={},lowerdir=", upper.display(), work.display()).into_bytes();
+        format!("index=off,upperdir={},workdir={},lowerdir=", upper.display(), work.display()).into_bytes();
     for byte in lower.as_os_str().as_bytes() {
         if b",:\\".contains(byte) {
             options.push(b'\\');

@@ -38,7 +38,7 @@ use self::resolve::Resolver;
 use self::seccomp::{Action, Rule};
 use self::statfs::TypedTree;
 use crate::disks::loop_devices::{self, LoopDevices};
-use crate::disks::partitions::{IoctlHandler, PARTITION_REQUESTS};
+use crate::disks::partitions::{self, PARTITION_REQUESTS};
 use crate::support::seccomp_notify::{Call, Outcome};
 use crate::support::unshare::is_setgroups_denied;
 
@@ -85,7 +85,7 @@ pub(crate) fn rules() -> Vec<Rule> {
 
 /// Handles the intercepted calls. Returns once all filtered processes have exited and their loop devices are
 /// detached.
-pub(crate) fn serve(listener: OwnedFd, trees: Vec<TypedTree>, partitions: IoctlHandler) -> io::Result<()> {
+pub(crate) fn serve(listener: OwnedFd, trees: Vec<TypedTree>) -> io::Result<()> {
     let resolver = Resolver::new(trees.clone())?;
     let loop_devices = Arc::new(LoopDevices::default());
     let attached = Arc::clone(&loop_devices);
@@ -93,7 +93,7 @@ pub(crate) fn serve(listener: OwnedFd, trees: Vec<TypedTree>, partitions: IoctlH
         let request = (i64::from(call.number) == libc::SYS_ioctl).then_some(call.arguments[1] as u32);
         let outcome = match request {
             Some(request) if loop_devices::REQUESTS.contains(&request) => loop_devices.ioctl(call, request),
-            Some(request) if PARTITION_REQUESTS.contains(&request) => match partitions(call) {
+            Some(request) if PARTITION_REQUESTS.contains(&request) => match partitions::ioctl(call) {
                 Some(Ok(())) => Ok(Outcome::Done),
                 Some(Err(errno)) => Err(errno),
                 None => Ok(Outcome::Continue),

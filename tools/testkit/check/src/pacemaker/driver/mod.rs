@@ -286,7 +286,6 @@ impl<'a> Driver<'a> {
         let failed = |error: std::io::Error| CommandError::at(&path, error);
         File::options().create(true).append(true).open(&path).map_err(failed)?;
 
-        let _ = self.launcher.create_namespaces(number);
         let stack = self.launcher.spawn(number, node_pid, self.dir).map_err(failed)?;
         self.stacks.insert(node, stack);
         Ok(())

@@ -5,11 +5,11 @@ use std::ffi::OsString;
 
 use super::lock::Lock;
 use super::messages::Call;
-use super::{Answers, Client, Outages};
+use super::{Answers, Boot, Outages};
 
 #[derive(Clone, Default)]
 pub(super) struct Domain {
-    members: BTreeMap<Client, Member>,
+    members: BTreeMap<Boot, Member>,
     locks: HashMap<OsString, Lock>,
     /// This is what is left to a node that was declared down while it was alive. No other node can join it.
     is_split_off: bool,
@@ -29,20 +29,18 @@ struct Member {
 #[derive(Clone, Copy, PartialEq)]
 enum State {
     Live,
-    /// The sandbox has exited, and it is not yet known whether its node has too.
-    Silent,
     Lost,
     /// Lost, and its node has booted again.
     Rebooted,
 }
 
 impl Domain {
-    pub(super) fn has(&self, client: Client) -> bool {
-        self.members.get(&client).is_some_and(|member| member.state == State::Live)
+    pub(super) fn has(&self, boot: Boot) -> bool {
+        self.members.get(&boot).is_some_and(|member| member.state == State::Live)
     }
 
     pub(super) fn has_node(&self, node: u8) -> bool {
-        self.in_state(&[State::Live]).iter().any(|client| client.node == node)
+        self.in_state(&[State::Live]).iter().any(|boot| boot.node == node)
     }
 
     pub(super) fn is_split_off(&self) -> bool {
@@ -60,77 +58,68 @@ impl Domain {
             && self.locks.values().any(Lock::has_waiters)
     }
 
-    fn in_state(&self, states: &[State]) -> Vec<Client> {
+    fn in_state(&self, states: &[State]) -> Vec<Boot> {
         let members = self.members.iter().filter(|(_, member)| states.contains(&member.state));
-        members.map(|(client, _)| *client).collect()
+        members.map(|(boot, _)| *boot).collect()
     }
 
-    pub(super) fn join(&mut self, client: Client, up: BTreeSet<u8>) {
+    pub(super) fn join(&mut self, boot: Boot, up: BTreeSet<u8>) {
         let lost = self.in_state(&[State::Lost]).into_iter().map(|lost| lost.node);
         let outdated = lost.filter(|node| up.contains(node)).collect();
-        self.members.insert(client, Member { state: State::Live, up, outdated });
+        self.members.insert(boot, Member { state: State::Live, up, outdated });
     }
 
     pub(super) fn call(
         &mut self,
-        client: Client,
+        boot: Boot,
         number: u64,
         name: &OsString,
         call: Call,
         answers: &mut Answers,
     ) {
         let lock = self.locks.entry(name.clone()).or_default();
-        lock.call(client, number, call, answers);
+        lock.call(boot, number, call, answers);
         lock.serve(self.is_stalled, answers);
         if lock.is_unused() {
             self.locks.remove(name);
         }
     }
 
-    pub(super) fn leave(&mut self, client: Client, answers: &mut Answers) {
-        if self.members.get(&client).is_some_and(|member| matches!(member.state, State::Live | State::Silent))
-        {
-            self.remove(client, answers);
+    pub(super) fn leave(&mut self, boot: Boot, answers: &mut Answers) {
+        if self.has(boot) {
+            self.remove(boot, answers);
         }
     }
 
     pub(super) fn shut_down(&mut self, node: u8, answers: &mut Answers) {
-        for client in self.in_state(&[State::Live, State::Silent, State::Lost]) {
-            if client.node == node {
-                self.remove(client, answers);
+        for boot in self.in_state(&[State::Live, State::Lost]) {
+            if boot.node == node {
+                self.remove(boot, answers);
             }
         }
     }
 
-    fn remove(&mut self, client: Client, answers: &mut Answers) {
-        self.members.remove(&client);
-        self.locks.values_mut().for_each(|lock| lock.release(client, answers));
+    fn remove(&mut self, boot: Boot, answers: &mut Answers) {
+        self.members.remove(&boot);
+        self.locks.values_mut().for_each(|lock| lock.release(boot, answers));
     }
 
-    pub(super) fn silence(&mut self, client: Client) {
-        if let Some(member) = self.members.get_mut(&client).filter(|member| member.state == State::Live) {
-            member.state = State::Silent;
-            self.locks.values_mut().for_each(|lock| lock.drop_waiters(client));
-        }
-    }
-
-    pub(super) fn lose(&mut self, client: Client) {
-        self.silence(client);
-        let Some(member) = self.members.get_mut(&client).filter(|member| member.state == State::Silent)
-        else {
+    pub(super) fn lose(&mut self, boot: Boot) {
+        let Some(member) = self.members.get_mut(&boot).filter(|member| member.state == State::Live) else {
             return;
         };
         member.state = State::Lost;
-        for member in self.members.values_mut().filter(|member| member.up.contains(&client.node)) {
-            member.outdated.insert(client.node);
+        self.locks.values_mut().for_each(|lock| lock.drop_waiters(boot));
+        for member in self.members.values_mut().filter(|member| member.up.contains(&boot.node)) {
+            member.outdated.insert(boot.node);
         }
     }
 
     pub(super) fn reboot(&mut self, node: u8) {
-        for client in self.in_state(&[State::Live, State::Silent, State::Lost]) {
-            if client.node == node {
-                self.lose(client);
-                self.members.entry(client).and_modify(|member| member.state = State::Rebooted);
+        for boot in self.in_state(&[State::Live, State::Lost]) {
+            if boot.node == node {
+                self.lose(boot);
+                self.members.entry(boot).and_modify(|member| member.state = State::Rebooted);
             }
         }
     }
@@ -138,7 +127,7 @@ impl Domain {
     /// Handles the events that have led to a node's new view. Returns the domains of the nodes that it has evicted.
     pub(super) fn set_view(&mut self, observer: u8, up: &BTreeSet<u8>) -> Vec<Self> {
         let (mut old, mut outdated) = (BTreeSet::new(), BTreeSet::<u8>::new());
-        let own = self.members.iter_mut().filter(|(client, _)| client.node == observer);
+        let own = self.members.iter_mut().filter(|(boot, _)| boot.node == observer);
         for (_, member) in own.filter(|(_, member)| member.state == State::Live) {
             old = std::mem::replace(&mut member.up, up.clone());
             outdated.extend(&member.outdated);
@@ -164,33 +153,33 @@ impl Domain {
         copy
     }
 
-    fn lose_all(&mut self, is_meant: impl Fn(&Client) -> bool) {
-        for client in self.in_state(&[State::Live, State::Silent]).into_iter().filter(is_meant) {
-            self.lose(client);
+    fn lose_all(&mut self, is_meant: impl Fn(&Boot) -> bool) {
+        for boot in self.in_state(&[State::Live]).into_iter().filter(is_meant) {
+            self.lose(boot);
         }
     }
 
-    fn recover(&mut self, is_meant: impl Fn(&Client) -> bool) {
-        for client in self.in_state(&[State::Lost, State::Rebooted]).into_iter().filter(is_meant) {
-            self.members.remove(&client);
-            self.locks.values_mut().for_each(|lock| lock.recover(client));
+    fn recover(&mut self, is_meant: impl Fn(&Boot) -> bool) {
+        for boot in self.in_state(&[State::Lost, State::Rebooted]).into_iter().filter(is_meant) {
+            self.members.remove(&boot);
+            self.locks.values_mut().for_each(|lock| lock.recover(boot));
         }
     }
 
     /// Draws the conclusions from a change of the members or of the outages.
     pub(super) fn settle(&mut self, outages: &Outages, answers: &mut Answers) {
-        let running = self.in_state(&[State::Live, State::Silent]);
+        let running = self.in_state(&[State::Live]);
         if running.is_empty() {
             // No kernel remembers such a member. A lost one stays, because the next node to join would wait for it.
             let rebooted = self.in_state(&[State::Rebooted]);
             self.recover(|lost| rebooted.contains(lost));
         } else {
             let awaited: BTreeSet<u8> =
-                running.iter().flat_map(|client| &self.members[client].outdated).copied().collect();
+                running.iter().flat_map(|boot| &self.members[boot].outdated).copied().collect();
             self.recover(|lost| !awaited.contains(&lost.node));
         }
 
-        let nodes = self.members.keys().map(|client| client.node).collect();
+        let nodes = self.members.keys().map(|boot| boot.node).collect();
         self.is_stalled =
             self.members.values().any(|member| member.state != State::Live) || outages.divide(&nodes);
         self.locks.retain(|_, lock| {

@@ -3,15 +3,15 @@
 use std::collections::BTreeMap;
 
 use super::messages::{Answer, Call, Mode, VALUE_BYTES};
-use super::{Answers, Client};
+use super::{Answers, Boot};
 
 const DONE: Answer = Ok(Vec::new());
 
 #[derive(Clone)]
 pub(super) struct Lock {
     value: [u8; VALUE_BYTES],
-    /// The sandboxes that have the lock's file.
-    claims: BTreeMap<Client, Claim>,
+    /// The boots that have the lock's file.
+    claims: BTreeMap<Boot, Claim>,
     /// In the order of arrival.
     waiters: Vec<Waiter>,
 }
@@ -34,7 +34,7 @@ impl Claim {
 
 #[derive(Clone, Copy)]
 struct Waiter {
-    client: Client,
+    boot: Boot,
     number: u64,
     mode: Mode,
     is_try: bool,
@@ -42,8 +42,8 @@ struct Waiter {
 }
 
 impl Waiter {
-    fn conflicts_with(self, client: Client, mode: Option<Mode>) -> bool {
-        client.node != self.client.node && mode > self.highest_compatible_mode()
+    fn conflicts_with(self, boot: Boot, mode: Option<Mode>) -> bool {
+        boot.node != self.boot.node && mode > self.highest_compatible_mode()
     }
 
     fn highest_compatible_mode(self) -> Option<Mode> {
@@ -67,12 +67,12 @@ impl Lock {
     }
 
     /// An open is only queued, and gets its answer from [`serve`](Self::serve).
-    pub(super) fn call(&mut self, client: Client, number: u64, call: Call, answers: &mut Answers) {
+    pub(super) fn call(&mut self, boot: Boot, number: u64, call: Call, answers: &mut Answers) {
         let answer = match call {
             Call::Open(mode) | Call::Try(mode) => {
-                self.claims.entry(client).or_default();
+                self.claims.entry(boot).or_default();
                 return self.waiters.push(Waiter {
-                    client,
+                    boot,
                     number,
                     mode,
                     is_try: matches!(call, Call::Try(_)),
@@ -81,80 +81,80 @@ impl Lock {
             }
             Call::Cancel(open) => {
                 self.fail_waiters(libc::EINTR, answers, |waiter| {
-                    (waiter.client, waiter.number) == (client, open)
+                    (waiter.boot, waiter.number) == (boot, open)
                 });
                 DONE
             }
             Call::Close(mode) => {
-                if let Some(claim) = self.claims.get_mut(&client) {
+                if let Some(claim) = self.claims.get_mut(&boot) {
                     claim.files[mode as usize] = claim.files[mode as usize].saturating_sub(1);
                 }
                 DONE
             }
-            Call::Unlink if self.is_used_by(client) => Err(libc::EBUSY),
+            Call::Unlink if self.is_used_by(boot) => Err(libc::EBUSY),
             Call::Unlink | Call::Discard => {
-                self.release(client, answers);
+                self.release(boot, answers);
                 DONE
             }
             Call::Read => Ok(self.value.to_vec()),
             Call::Write(data) => {
                 // A node that has lost the lock to a recovery must not change what the next holder reads.
-                if self.claims.contains_key(&client) {
+                if self.claims.contains_key(&boot) {
                     self.value.iter_mut().zip(data).for_each(|(byte, new)| *byte = new);
                 }
                 DONE
             }
         };
-        answers.push((client, number, answer));
+        answers.push((boot.node, number, answer));
     }
 
-    fn is_used_by(&self, client: Client) -> bool {
-        self.claims.get(&client).and_then(Claim::needed_mode).is_some()
-            || self.waiters.iter().any(|waiter| waiter.client == client)
+    fn is_used_by(&self, boot: Boot) -> bool {
+        self.claims.get(&boot).and_then(Claim::needed_mode).is_some()
+            || self.waiters.iter().any(|waiter| waiter.boot == boot)
     }
 
     fn fail_waiters(&mut self, errno: i32, answers: &mut Answers, is_meant: impl Fn(&Waiter) -> bool) {
         let failed = self.waiters.iter().filter(|waiter| is_meant(waiter));
-        answers.extend(failed.map(|waiter| (waiter.client, waiter.number, Err(errno))));
+        answers.extend(failed.map(|waiter| (waiter.boot.node, waiter.number, Err(errno))));
         self.waiters.retain(|waiter| !is_meant(waiter));
     }
 
-    pub(super) fn release(&mut self, client: Client, answers: &mut Answers) {
-        self.claims.remove(&client);
-        self.fail_waiters(libc::ENOENT, answers, |waiter| waiter.client == client);
+    pub(super) fn release(&mut self, boot: Boot, answers: &mut Answers) {
+        self.claims.remove(&boot);
+        self.fail_waiters(libc::ENOENT, answers, |waiter| waiter.boot == boot);
     }
 
-    /// Forgets the opens of a client that will never get their answers.
-    pub(super) fn drop_waiters(&mut self, client: Client) {
-        self.waiters.retain(|waiter| waiter.client != client);
+    /// Forgets the opens of a boot that will never get their answers.
+    pub(super) fn drop_waiters(&mut self, boot: Boot) {
+        self.waiters.retain(|waiter| waiter.boot != boot);
     }
 
-    /// Takes the lock from a client that has been declared down. It may have left an incomplete value.
-    pub(super) fn recover(&mut self, client: Client) {
-        if self.claims.remove(&client).is_some_and(|claim| claim.mode == Some(Mode::Exclusive)) {
+    /// Takes the lock from a boot that has been declared down. It may have left an incomplete value.
+    pub(super) fn recover(&mut self, boot: Boot) {
+        if self.claims.remove(&boot).is_some_and(|claim| claim.mode == Some(Mode::Exclusive)) {
             self.value = [0; VALUE_BYTES];
         }
-        self.drop_waiters(client);
+        self.drop_waiters(boot);
     }
 
     /// Answers the waiters whose turn it is. While the domain `is_stalled`, a node gets only a mode that it has.
     pub(super) fn serve(&mut self, is_stalled: bool, answers: &mut Answers) {
         // The highest mode for which each node still waits.
-        let mut earlier = BTreeMap::<u8, (Client, Mode)>::new();
+        let mut earlier = BTreeMap::<u8, (Boot, Mode)>::new();
         for waiter in std::mem::take(&mut self.waiters) {
-            let Waiter { client, number, mode, is_try, has_waited } = waiter;
-            let own = self.claims.iter().filter(|(holder, _)| holder.node == client.node);
+            let Waiter { boot, number, mode, is_try, has_waited } = waiter;
+            let own = self.claims.iter().filter(|(holder, _)| holder.node == boot.node);
             let held = own.filter_map(|(_, claim)| claim.mode).max();
             // As in the kernel, a node without a mode yields only to conversions, unless its first request is queued.
-            let yields_to_all = held.is_some() || has_waited && !self.is_converting(client.node);
-            let is_ahead = |other: &Client| yields_to_all || self.is_converting(other.node);
+            let yields_to_all = held.is_some() || has_waited && !self.is_converting(boot.node);
+            let is_ahead = |other: &Boot| yields_to_all || self.is_converting(other.node);
             let is_overtaking = earlier
                 .values()
                 .any(|(other, mode)| is_ahead(other) && waiter.conflicts_with(*other, Some(*mode)));
 
             let is_granted = if held >= Some(mode) {
                 (!is_overtaking).then_some(true)
-            } else if is_stalled || earlier.contains_key(&client.node) {
+            } else if is_stalled || earlier.contains_key(&boot.node) {
                 None
             } else if is_try {
                 // As in the kernel, even a try-lock waits until its node has yielded to an earlier waiter.
@@ -167,17 +167,17 @@ impl Lock {
 
             match is_granted {
                 Some(true) => {
-                    let claim = self.claims.entry(client).or_default();
+                    let claim = self.claims.entry(boot).or_default();
                     claim.mode = claim.mode.max(Some(mode));
                     claim.files[mode as usize] += 1;
                     claim.was_granted = true;
-                    answers.push((client, number, DONE));
+                    answers.push((boot.node, number, DONE));
                 }
-                Some(false) => answers.push((client, number, Err(libc::ETXTBSY))),
+                Some(false) => answers.push((boot.node, number, Err(libc::ETXTBSY))),
                 None => {
                     self.waiters.push(Waiter { has_waited: true, ..waiter });
                     if !is_try {
-                        let (_, wanted) = earlier.entry(client.node).or_insert((client, mode));
+                        let (_, wanted) = earlier.entry(boot.node).or_insert((boot, mode));
                         *wanted = mode.max(*wanted);
                     }
                 }

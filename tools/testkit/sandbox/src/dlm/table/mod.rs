@@ -17,17 +17,15 @@ use self::domain::Domain;
 pub(super) use self::messages::VALUE_BYTES;
 pub use self::messages::{Answer, Call, Mode, Request, SOCKET};
 
-/// A sandbox. Each has its own files, and those of one node never exclude each other.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
-pub struct Client {
-    /// The node's number in the lab.
-    pub node: u8,
-    /// A number that no other client has had.
-    pub id: u64,
+/// One boot of a node. A lost boot keeps its locks, even while the next one is in the domain.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+struct Boot {
+    node: u8,
+    number: u64,
 }
 
-/// Answers, each with its client and the number of its request.
-pub type Answers = Vec<(Client, u64, Answer)>;
+/// Answers, each with its node and the number of its request.
+pub type Answers = Vec<(u8, u64, Answer)>;
 
 /// The nodes that are up on a node, each with its region. The disk heartbeat names no region.
 pub type View = BTreeSet<(Option<String>, u8)>;
@@ -54,30 +52,33 @@ pub struct Table {
     /// A name has several domains only after a live eviction.
     domains: HashMap<OsString, Vec<Domain>>,
     views: HashMap<u8, View>,
+    /// The number of each node's current boot.
+    boots: HashMap<u8, u64>,
     outages: Outages,
     answers: Answers,
 }
 
 impl Table {
-    /// Handles a request. Each gets exactly one answer, unless its client ends first.
-    pub fn request(&mut self, client: Client, number: u64, request: Request) {
+    /// Handles a request. Each gets exactly one answer, unless its node goes down first.
+    pub fn request(&mut self, node: u8, number: u64, request: Request) {
+        let boot = self.current_boot(node);
         match request {
             Request::Call(domain, lock, call) => {
-                match self.domains.get_mut(&domain).into_iter().flatten().find(|domain| domain.has(client)) {
-                    Some(domain) => domain.call(client, number, &lock, call, &mut self.answers),
-                    None => self.answers.push((client, number, Err(libc::ENOENT))),
+                match self.domains.get_mut(&domain).into_iter().flatten().find(|domain| domain.has(boot)) {
+                    Some(domain) => domain.call(boot, number, &lock, call, &mut self.answers),
+                    None => self.answers.push((boot.node, number, Err(libc::ENOENT))),
                 }
                 return;
             }
-            Request::Join(name) => self.join(client, &name),
+            Request::Join(name) => self.join(boot, &name),
             Request::Leave(name) => {
                 for domain in self.domains.get_mut(&name).into_iter().flatten() {
-                    domain.leave(client, &mut self.answers);
+                    domain.leave(boot, &mut self.answers);
                 }
                 self.settle(&name);
             }
         }
-        self.answers.push((client, number, Ok(Vec::new())));
+        self.answers.push((boot.node, number, Ok(Vec::new())));
     }
 
     /// A node has had an up or a down event.
@@ -91,18 +92,10 @@ impl Table {
         self.update(|_, _| {});
     }
 
-    /// A sandbox has exited. Its domains wait until [`end`](Self::end) tells how.
-    pub fn silence(&mut self, client: Client) {
-        self.update(|domain, _| domain.silence(client));
-    }
-
-    /// A sandbox has exited. If its node is still running, that is an unmount.
-    pub fn end(&mut self, client: Client, is_node_running: bool) {
-        self.update(
-            |domain, answers| {
-                if is_node_running { domain.leave(client, answers) } else { domain.lose(client) }
-            },
-        );
+    /// A node has crashed, or has been fenced.
+    pub fn lose(&mut self, node: u8) {
+        let boot = self.current_boot(node);
+        self.update(|domain, _| domain.lose(boot));
     }
 
     /// A node has shut down cleanly, which unmounts its /dlm.
@@ -112,6 +105,7 @@ impl Table {
 
     /// A node has booted.
     pub fn boot(&mut self, node: u8) {
+        *self.boots.entry(node).or_default() += 1;
         self.update(|domain, _| domain.reboot(node));
     }
 
@@ -133,16 +127,20 @@ impl Table {
         std::mem::take(&mut self.answers)
     }
 
-    fn join(&mut self, client: Client, name: &OsString) {
-        let up = self.views.get(&client.node).map(|view| up_in(view, name)).unwrap_or_default();
+    fn current_boot(&self, node: u8) -> Boot {
+        Boot { node, number: self.boots.get(&node).copied().unwrap_or_default() }
+    }
+
+    fn join(&mut self, boot: Boot, name: &OsString) {
+        let up = self.views.get(&boot.node).map(|view| up_in(view, name)).unwrap_or_default();
         let domains = self.domains.entry(name.clone()).or_default();
-        let own = domains.iter().position(|domain| domain.has_node(client.node));
+        let own = domains.iter().position(|domain| domain.has_node(boot.node));
         let index =
             own.or_else(|| domains.iter().position(|domain| !domain.is_split_off())).unwrap_or_else(|| {
                 domains.push(Domain::default());
                 domains.len() - 1
             });
-        domains[index].join(client, up);
+        domains[index].join(boot, up);
         self.settle(name);
     }
 

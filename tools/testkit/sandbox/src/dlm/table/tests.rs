@@ -5,11 +5,9 @@ use uo2cb_sys::random::Random;
 use super::Mode::{Exclusive, Shared};
 use super::*;
 
-const N1: Client = Client { node: 1, id: 1 };
-const N2: Client = Client { node: 2, id: 2 };
-const N3: Client = Client { node: 3, id: 3 };
-/// A sandbox of n2's second boot, or a second sandbox.
-const N2_AGAIN: Client = Client { node: 2, id: 4 };
+const N1: u8 = 1;
+const N2: u8 = 2;
+const N3: u8 = 3;
 
 #[derive(Default)]
 struct Lab {
@@ -19,33 +17,33 @@ struct Lab {
 }
 
 impl Lab {
-    fn with(members: &[Client]) -> Self {
+    fn with(members: &[u8]) -> Self {
         let mut lab = Self::default();
         members.iter().for_each(|member| lab.join(*member, &[1, 2, 3]));
         lab
     }
 
-    fn request(&mut self, client: Client, request: Request) -> u64 {
+    fn request(&mut self, node: u8, request: Request) -> u64 {
         self.last += 1;
-        self.table.request(client, self.last, request);
+        self.table.request(node, self.last, request);
         self.last
     }
 
-    fn see(&mut self, client: Client, up: &[u8]) {
-        self.table.set_view(client.node, up.iter().map(|node| (Some("R".into()), *node)).collect());
+    fn see(&mut self, node: u8, up: &[u8]) {
+        self.table.set_view(node, up.iter().map(|node| (Some("R".into()), *node)).collect());
     }
 
-    fn join(&mut self, client: Client, up: &[u8]) {
-        self.see(client, up);
-        self.request(client, Request::Join("R".into()));
+    fn join(&mut self, node: u8, up: &[u8]) {
+        self.see(node, up);
+        self.request(node, Request::Join("R".into()));
     }
 
-    fn call(&mut self, client: Client, call: Call) -> u64 {
-        self.request(client, Request::Call("R".into(), "lock".into(), call))
+    fn call(&mut self, node: u8, call: Call) -> u64 {
+        self.request(node, Request::Call("R".into(), "lock".into(), call))
     }
 
-    fn open(&mut self, client: Client) -> u64 {
-        self.call(client, Call::Open(Exclusive))
+    fn open(&mut self, node: u8) -> u64 {
+        self.call(node, Call::Open(Exclusive))
     }
 
     fn answer(&mut self, number: u64) -> Option<Answer> {
@@ -61,34 +59,27 @@ impl Lab {
 }
 
 #[test]
-fn a_sandbox_that_has_ended_keeps_its_locks_only_if_its_node_has_crashed() {
-    for is_node_running in [true, false] {
+fn a_crash_keeps_the_locks_and_a_clean_shutdown_releases_them() {
+    for is_clean in [true, false] {
         let mut lab = Lab::with(&[N1, N2]);
         lab.open(N2);
-        lab.table.silence(N2);
-        let attempt = lab.call(N1, Call::Try(Exclusive));
-        assert_eq!(lab.answer(attempt), None);
+        let open = lab.open(N1);
 
-        lab.table.end(N2, is_node_running);
-        assert_eq!(lab.is_granted(attempt), is_node_running);
+        if is_clean {
+            lab.table.shut_down(N2)
+        } else {
+            lab.table.lose(N2)
+        }
+
+        assert_eq!(lab.is_granted(open), is_clean);
     }
-}
-
-#[test]
-fn a_clean_shutdown_releases_the_locks() {
-    let mut lab = Lab::with(&[N1, N2]);
-    lab.open(N2);
-    let open = lab.open(N1);
-    lab.table.end(N2, false);
-    lab.table.shut_down(2);
-    assert!(lab.is_granted(open));
 }
 
 #[test]
 fn a_node_that_joins_after_a_crash_waits_for_the_down_event() {
     let mut lab = Lab::with(&[N2]);
     lab.open(N2);
-    lab.table.end(N2, false);
+    lab.table.lose(N2);
 
     lab.join(N1, &[1, 2]);
     let open = lab.open(N1);
@@ -104,7 +95,7 @@ fn only_an_open_behind_a_crashed_node_awaits_a_down_event() {
     lab.open(N2);
     let open = lab.open(N1);
     assert!(!lab.table.awaits_down_event(), "the holder is running");
-    lab.table.end(N2, false);
+    lab.table.lose(N2);
     assert!(lab.table.awaits_down_event());
 
     lab.table.set_outages(paused(1));
@@ -123,7 +114,7 @@ fn a_domain_without_survivors_ends_with_the_down_event_or_the_reboot() {
     for (has_rebooted, up) in [(false, &[1][..]), (true, &[1, 2])] {
         let mut lab = Lab::with(&[N2]);
         lab.open(N2);
-        lab.table.end(N2, false);
+        lab.table.lose(N2);
         if has_rebooted {
             lab.table.boot(2);
         }
@@ -139,13 +130,13 @@ fn a_late_down_event_does_not_evict_the_next_boot() {
     for is_crash_seen_first in [true, false] {
         let mut lab = Lab::with(&[N1, N2, N3]);
         if is_crash_seen_first {
-            lab.table.end(N2, false);
+            lab.table.lose(N2);
         }
         lab.see(N1, &[1, 3]);
-        lab.table.end(N2, false);
+        lab.table.lose(N2);
         lab.table.boot(2);
-        lab.join(N2_AGAIN, &[1, 2, 3]);
-        let held = lab.open(N2_AGAIN);
+        lab.join(N2, &[1, 2, 3]);
+        let held = lab.open(N2);
         assert!(lab.is_granted(held));
 
         lab.see(N3, &[1, 3]);
@@ -159,22 +150,10 @@ fn a_symlink_in_another_region_does_not_keep_a_node_up() {
     let mut lab = Lab::with(&[N1, N2]);
     lab.open(N2);
     let open = lab.open(N1);
-    lab.table.end(N2, false);
+    lab.table.lose(N2);
 
     lab.table.set_view(1, [(Some("R".into()), 1), (Some("R2".into()), 2)].into());
     assert!(lab.is_granted(open));
-}
-
-#[test]
-fn sandboxes_of_one_node_share_a_lock_but_release_only_their_own_part() {
-    let mut lab = Lab::with(&[N1, N2, N2_AGAIN]);
-    let opens = [lab.call(N2, Call::Open(Shared)), lab.open(N2_AGAIN)];
-    assert!(opens.into_iter().all(|open| lab.is_granted(open)));
-
-    lab.table.end(N2_AGAIN, true);
-    let [exclusive, shared] = [Exclusive, Shared].map(|mode| lab.call(N1, Call::Try(mode)));
-    assert_eq!(lab.answer(exclusive), Some(Err(libc::ETXTBSY)));
-    assert!(lab.is_granted(shared));
 }
 
 #[test]
@@ -194,21 +173,21 @@ fn a_canceled_waiter_no_longer_delays_the_next() {
 fn nodes_exclude_each_other_and_every_waiter_gets_its_turn() {
     for seed in 0..300 {
         let mut random = Random(seed);
-        let clients = [N1, N2, N3, N2_AGAIN];
-        let mut lab = Lab::with(&clients);
+        let nodes = [N1, N2, N3];
+        let mut lab = Lab::with(&nodes);
         let mut opens = Vec::new();
 
         for step in 0..200 {
-            let client = clients[random.below(4) as usize];
+            let node = nodes[random.below(3) as usize];
             let mode = [Shared, Exclusive][random.below(2) as usize];
             match random.below(if step < 100 { 6 } else { 1 }) {
-                1 | 2 => opens.push((client, mode, lab.call(client, Call::Open(mode)))),
-                3 => opens.push((client, mode, lab.call(client, Call::Try(mode)))),
-                4 => drop(lab.call(client, Call::Unlink)),
+                1 | 2 => opens.push((node, mode, lab.call(node, Call::Open(mode)))),
+                3 => opens.push((node, mode, lab.call(node, Call::Try(mode)))),
+                4 => drop(lab.call(node, Call::Unlink)),
                 _ => {
                     if let Some(index) = opens.iter().position(|(.., open)| lab.is_granted(*open)) {
-                        let (client, mode, _) = opens.remove(index);
-                        lab.call(client, Call::Close(mode));
+                        let (node, mode, _) = opens.remove(index);
+                        lab.call(node, Call::Close(mode));
                     }
                 }
             }
@@ -216,12 +195,12 @@ fn nodes_exclude_each_other_and_every_waiter_gets_its_turn() {
             opens.retain(|(.., open)| lab.answer(*open) != Some(Err(libc::ETXTBSY)));
             let held: Vec<_> = opens.iter().filter(|(.., open)| lab.is_granted(*open)).collect();
             for (writer, ..) in held.iter().filter(|(_, mode, _)| *mode == Exclusive) {
-                assert!(held.iter().all(|(other, ..)| other.node == writer.node), "seed {seed}: {held:?}");
+                assert!(held.iter().all(|(other, ..)| other == writer), "seed {seed}: {held:?}");
             }
         }
         assert_eq!(opens, [], "seed {seed}");
 
-        clients.into_iter().for_each(|client| lab.table.end(client, true));
+        nodes.into_iter().for_each(|node| lab.table.shut_down(node));
         assert!(lab.table.domains.is_empty(), "seed {seed}");
     }
 }

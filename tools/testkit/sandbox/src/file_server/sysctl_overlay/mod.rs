@@ -29,6 +29,7 @@ use uo2cb_sys::error::name_task_limit;
 use uo2cb_sys::statx;
 
 use self::value_format::value_after_write;
+use crate::disks::listings::SysfsEntries;
 
 const TTL: Duration = Duration::from_secs(1);
 /// The overlay uses several threads, so that a slow read of one kernel file does not delay other requests.
@@ -44,7 +45,7 @@ const MOUNT_SPEC: MountSpec = MountSpec { source: "none", subtype: "apart", noex
 pub(crate) struct SysctlOverlay {
     /// File contents that override the kernel's. A file that the kernel lacks is added.
     pub texts: Mutex<BTreeMap<PathBuf, Vec<u8>>>,
-    /// A directory in which written values are stored. Other overlays may share this directory. If `None`,
+    /// A directory in which written values are stored. If `None`,
     /// the values are kept in memory and lost when this process exits.
     pub kept: Option<PathBuf>,
     /// Added symlinks and their targets.
@@ -52,9 +53,9 @@ pub(crate) struct SysctlOverlay {
     /// Files and directories for which writes are passed through to the kernel. Their settings affect only
     /// the namespaces of this process.
     pub own: Vec<PathBuf>,
-    /// Renamed entries, as pairs of the visible path and the kernel's path. The kernel's path is hidden. If
-    /// the entry is a disk, its partitions are renamed to match.
-    pub names: Vec<(PathBuf, PathBuf)>,
+    /// Returns the current entries of the disks. The kernel's path of a renamed entry is hidden, and a renamed disk's
+    /// partitions are renamed to match.
+    pub find_disks: Option<fn() -> SysfsEntries>,
     /// Directories that are added, even if they are empty.
     pub directories: Vec<PathBuf>,
     /// Pairs of an entry and an absolute path. The entry is hidden while that path exists.
@@ -71,14 +72,6 @@ pub(crate) fn originals_dir(kept: &Path) -> PathBuf {
 impl SysctlOverlay {
     fn is_hidden(&self, path: &Path) -> bool {
         self.hidden_if.iter().any(|(entry, condition)| path.starts_with(entry) && condition.exists())
-    }
-
-    /// Entries that can be removed are not cached.
-    fn ttl(&self, path: &Path) -> Duration {
-        let removable = self.hidden_if.iter().any(|(entry, _)| path == entry)
-            || path.parent() == Some(Path::new("dev/block"))
-            || path.file_name().is_some_and(|name| self.kernel_partition(name).is_some());
-        if removable { Duration::ZERO } else { TTL }
     }
 }
 
@@ -139,7 +132,8 @@ fn start_session(
     let inodes = Mutex::default();
     let open = Mutex::default();
     let next_id = AtomicU64::new(2);
-    let filesystem = OverlayFilesystem { directory, overlay, generate, inodes, open, next_id };
+    let filesystem =
+        OverlayFilesystem { directory, overlay, generate, disks: Mutex::default(), inodes, open, next_id };
     let mut config = Config::default();
     config.n_threads = Some(FUSE_THREADS);
     Session::from_fd(filesystem, fuse, SessionACL::All, config)
@@ -149,6 +143,8 @@ struct OverlayFilesystem {
     directory: OwnedFd,
     overlay: SysctlOverlay,
     generate: Generator,
+    /// The disks at the last lookup or listing.
+    disks: Mutex<Arc<SysfsEntries>>,
     inodes: Mutex<InodeTable>,
     open: Mutex<HashMap<u64, Arc<OpenFile>>>,
     next_id: AtomicU64,
@@ -180,15 +176,54 @@ impl OverlayFilesystem {
         self.inodes.lock().paths.get(&ino.0).map(|(path, _)| path.clone()).ok_or(Errno::ESTALE)
     }
 
+    fn disks(&self) -> Arc<SysfsEntries> {
+        Arc::clone(&self.disks.lock())
+    }
+
+    fn refresh_disks(&self) {
+        if let Some(find) = self.overlay.find_disks {
+            // The lock keeps an older result from replacing a newer one.
+            let mut disks = self.disks.lock();
+            *disks = Arc::new(find());
+        }
+    }
+
+    /// Entries that can be removed are not cached.
+    fn ttl(&self, path: &Path) -> Duration {
+        let removable = self.overlay.hidden_if.iter().any(|(entry, _)| path == entry)
+            || path.parent().is_some_and(|parent| parent.ends_with("block"))
+            || path.file_name().is_some_and(|name| self.disks().kernel_partition(name).is_some());
+        if removable { Duration::ZERO } else { TTL }
+    }
+
+    /// The target of a symlink that the overlay adds.
+    fn added_link(&self, path: &Path) -> Option<PathBuf> {
+        let of_disk =
+            || self.disks().links.iter().find(|(link, _)| link == path).map(|(_, target)| target.clone());
+        self.overlay.links.get(path).cloned().or_else(of_disk)
+    }
+
+    /// The files whose contents the overlay provides.
+    fn text_paths(&self) -> Vec<PathBuf> {
+        self.overlay
+            .texts
+            .lock()
+            .keys()
+            .chain(self.disks().files.iter().map(|(path, _)| path))
+            .cloned()
+            .collect()
+    }
+
     /// Returns `None` if the entry is hidden.
     fn kernel_path(&self, path: &Path) -> Option<PathBuf> {
-        let translated = self.overlay.with_kernel_partitions(path)?;
+        let disks = self.disks();
+        let translated = disks.with_kernel_partitions(path)?;
         if self.overlay.is_hidden(path) {
             return None;
         }
 
         let path = &translated;
-        for (visible, kernel) in &self.overlay.names {
+        for (visible, kernel) in &disks.renamed {
             if let Ok(rest) = path.strip_prefix(visible) {
                 // Avoid a trailing slash, which would make the kernel follow a symlink.
                 return Some(kernel.iter().chain(rest).collect());
@@ -223,11 +258,11 @@ impl OverlayFilesystem {
                 Ok(FileAttr { size, ..default_attr(ino, kind, (found.st_mode & 0o7777) as u16) })
             }
             Some(Err(other)) if other != rustix::io::Errno::NOENT => Err(errno(other)),
-            _ if self.overlay.links.contains_key(path) => Ok(default_attr(ino, FileType::Symlink, 0o777)),
+            _ if self.added_link(path).is_some() => Ok(default_attr(ino, FileType::Symlink, 0o777)),
             _ if self.overlay.directories.iter().any(|directory| directory.starts_with(path)) => {
                 Ok(default_attr(ino, FileType::Directory, 0o755))
             }
-            _ => match self.overlay.texts.lock().keys().find(|known| known.starts_with(path)) {
+            _ => match self.text_paths().iter().find(|known| known.starts_with(path)) {
                 Some(known) if known == path => {
                     Ok(FileAttr { size: NOMINAL_SIZE, ..default_attr(ino, FileType::RegularFile, 0o644) })
                 }
@@ -239,7 +274,8 @@ impl OverlayFilesystem {
 
     fn look_up(&self, parent: INodeNo, name: &OsStr) -> Result<(FileAttr, Duration), Errno> {
         let path = self.path(parent)?.join(name);
-        let ttl = self.overlay.ttl(&path);
+        self.refresh_disks();
+        let ttl = self.ttl(&path);
         let mut attr = self.attr(INodeNo::ROOT, &path)?;
         let mut inodes = self.inodes.lock();
         let number = *inodes.by_path.entry(path.clone()).or_insert_with(|| self.new_id());
@@ -250,16 +286,17 @@ impl OverlayFilesystem {
 
     /// Returns the target of a symlink, with kernel names replaced by their visible names.
     fn link_target(&self, path: &Path) -> Result<PathBuf, Errno> {
-        if let Some(target) = self.overlay.links.get(path) {
-            return Ok(target.clone());
+        if let Some(target) = self.added_link(path) {
+            return Ok(target);
         }
+        let disks = self.disks();
         let kernel_path = self.kernel_path(path).ok_or(Errno::ENOENT)?;
         let target = readlinkat(&self.directory, kernel_path, Vec::new()).map_err(errno)?;
         let target = Path::new(OsStr::from_bytes(target.as_bytes()));
         let to_visible = |name: &OsStr| {
-            let renamed = self.overlay.names.iter().find(|(_, kernel)| kernel.file_name() == Some(name));
+            let renamed = disks.renamed.iter().find(|(_, kernel)| kernel.file_name() == Some(name));
             let renamed = renamed.and_then(|(visible, _)| visible.file_name()).unwrap_or(name);
-            self.overlay.visible_partition(name).map_or_else(|| renamed.into(), OsString::from)
+            disks.visible_partition(name).map_or_else(|| renamed.into(), OsString::from)
         };
         Ok(target.iter().map(to_visible).collect())
     }
@@ -270,7 +307,7 @@ impl OverlayFilesystem {
             return None;
         }
         let name = path.parent()?.file_name()?;
-        let kernel = self.overlay.kernel_partition(name)?;
+        let kernel = self.disks().kernel_partition(name)?;
         Some(String::from_utf8_lossy(&self.read_kernel_file(path)?).replace(&kernel, name.to_str()?).into())
     }
 
@@ -346,7 +383,9 @@ impl OverlayFilesystem {
         }
 
         let kept = self.overlay.kept.as_ref().and_then(|kept| fs::read(kept.join(path)).ok());
-        kept.or_else(|| self.overlay.texts.lock().get(path).cloned())
+        let of_disk =
+            || self.disks().files.iter().find(|(file, _)| file == path).map(|(_, text)| text.clone().into());
+        kept.or_else(|| self.overlay.texts.lock().get(path).cloned()).or_else(of_disk)
     }
 
     fn store_value(&self, path: PathBuf, text: Vec<u8>) -> Result<(), Errno> {
@@ -375,13 +414,15 @@ impl OverlayFilesystem {
     /// The returned numbers only distinguish the entries and are not real inode numbers.
     fn list(&self, ino: INodeNo) -> Result<Vec<(u64, FileType, OsString)>, Errno> {
         let path = self.path(ino)?;
+        self.refresh_disks();
+        let disks = self.disks();
         let mut all = BTreeMap::new();
         if let Ok(directory) = self.open_kernel_file(&path, OFlags::RDONLY | OFlags::DIRECTORY) {
             for entry in Dir::read_from(directory).map_err(errno)? {
                 let entry = entry.map_err(errno)?;
                 let name = OsStr::from_bytes(entry.file_name().to_bytes());
                 let is_hidden = |name: &OsStr| self.kernel_path(&path.join(name)).is_none();
-                let partition = self.overlay.visible_partition(name);
+                let partition = disks.visible_partition(name);
                 let name = match &partition {
                     Some(partition) if is_hidden(name) => OsStr::new(partition),
                     _ => name,
@@ -396,10 +437,10 @@ impl OverlayFilesystem {
             }
         }
 
-        let texts = self.overlay.texts.lock().keys().cloned().collect::<Vec<_>>();
-        let renamed = self.overlay.names.iter().map(|(visible, _)| visible);
+        let texts = self.text_paths();
+        let of_disks = disks.renamed.iter().chain(&disks.links).map(|(visible, _)| visible);
         let added =
-            texts.iter().chain(self.overlay.links.keys()).chain(renamed).chain(&self.overlay.directories);
+            texts.iter().chain(self.overlay.links.keys()).chain(of_disks).chain(&self.overlay.directories);
         for name in added.filter_map(|added| added.strip_prefix(&path).ok()?.iter().next()) {
             if let Ok(attr) = self.attr(INodeNo::ROOT, &path.join(name)) {
                 all.insert(name.to_owned(), attr.kind);

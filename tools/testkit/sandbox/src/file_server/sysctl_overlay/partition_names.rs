@@ -3,13 +3,13 @@
 use std::ffi::{OsStr, OsString};
 use std::path::{Path, PathBuf};
 
-use super::SysctlOverlay;
+use crate::disks::listings::SysfsEntries;
 use crate::support::block_devices::{partition_name, partition_number};
 
-impl SysctlOverlay {
+impl SysfsEntries {
     /// The visible name and the kernel's name of each renamed disk.
     fn disks(&self) -> impl Iterator<Item = (&str, &str)> {
-        let disks = self.names.iter().filter(|(visible, _)| visible.starts_with("block"));
+        let disks = self.renamed.iter().filter(|(visible, _)| visible.starts_with("block"));
         disks.filter_map(|(visible, kernel)| {
             Some((visible.file_name()?.to_str()?, kernel.file_name()?.to_str()?))
         })

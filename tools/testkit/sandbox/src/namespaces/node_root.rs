@@ -1,7 +1,7 @@
-//! The /dev/shm that all commands of one lab node share.
+//! The file system that holds a lab node's root directory and its private system directories, through all its boots.
 //!
 //! It is a tmpfs at the root of an otherwise empty mount namespace. The lab supervisor holds a descriptor of
-//! that namespace until the node exits. The host never sees the files, and nothing needs to be cleaned up.
+//! that namespace until the lab stops. The host never sees the files, and nothing needs to be cleaned up.
 
 use std::fs::File;
 use std::io;
@@ -34,7 +34,7 @@ pub fn create() -> io::Result<OwnedFd> {
         // of the chroot, to the namespace's real root.
         move_into_link_name_space(namespace.as_fd(), None)?;
         mount_change(c"/", MountPropagationFlags::PRIVATE | MountPropagationFlags::REC)?;
-        mount(c"shm", c"/dev", c"tmpfs", MountFlags::NOSUID | MountFlags::NODEV, c"mode=1777")?;
+        mount(c"none", c"/dev", c"tmpfs", MountFlags::NOSUID | MountFlags::NODEV, c"mode=0755")?;
 
         // Drop the copies of the host's mounts, which would keep their file systems busy.
         chdir(c"/dev")?;
@@ -55,7 +55,7 @@ pub fn clone_mount(namespace: &File) -> io::Result<OwnedFd> {
             move_into_link_name_space(owning_user_namespace(namespace).ok_or(Errno::PERM)?.as_fd(), None)?;
             move_into_link_name_space(namespace.as_fd(), None)?;
         }
-        open_tree(CWD, c"/", OpenTreeFlags::OPEN_TREE_CLONE)
+        open_tree(CWD, c"/", OpenTreeFlags::OPEN_TREE_CLONE | OpenTreeFlags::OPEN_TREE_CLOEXEC)
     };
     // SAFETY: the job only makes system calls.
     unsafe { run_in_child::open(job) }
