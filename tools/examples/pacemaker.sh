@@ -145,7 +145,8 @@ done
 
 log=/run/pacemaker.log
 tail -qF "$log" 2>/dev/null &
-# Pacemaker reboots the host when it panics. To prevent that, drop CAP_SYS_BOOT; /proc/sysrq-trigger is read-only here.
+# Pacemaker reboots the host when it panics. To prevent that, drop CAP_SYS_BOOT, and cover /proc/sysrq-trigger.
+[ ! -f /proc/sysrq-trigger ] || mount --bind /dev/null /proc/sysrq-trigger
 PCMK_logfile=$log setpriv --bounding-set=-sys_boot --inh-caps=-sys_boot pacemakerd >/dev/null 2>&1 || true
 kill $! || true
 for daemon in "$bridge" "$corosync"; do

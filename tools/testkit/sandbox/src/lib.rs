@@ -78,7 +78,7 @@ pub use config::log::Log;
 pub use config::{ClusterFiles, Environment, Net, Sandbox, TreeSource, etc_hosts, o2cb_defaults};
 pub use dlm::table as lock_table;
 pub use namespaces::probe::Needs;
-pub use paths::CLUSTER_CONF;
+pub use paths::{CLUSTER_CONF, reset_pipe};
 pub use processes::daemon::UNUSED_FAULT_STATUS;
 pub use processes::node_command::NodeCommand;
 pub use processes::user_command::{command_line, not_started};

@@ -32,6 +32,14 @@ pub(super) const MODULE_LIST: &str = "/run/world/proc-modules";
 /// The directory of the mounts that [`backup_mount`] and [`empty_mount`] name.
 pub(super) const TREES: &str = "/run/world/trees";
 
+/// On a lab node, a mount of its [`reset_pipe`].
+pub(super) const RESET_PIPE: &str = "/run/world/reset-pipe";
+
+/// The [pipe](uo2cb_sys::reset) that resets a node. `runtime` is its lab's directory of control sockets.
+pub fn reset_pipe(runtime: &Path, node: u8) -> PathBuf {
+    runtime.join(format!("{}.reset", uo2cb_protocol::host_name(node)))
+}
+
 /// A second mount point for the tree at `path`, from which the tree can be mounted again after an unmount.
 pub(super) fn backup_mount(path: &str) -> PathBuf {
     Path::new(TREES).join(path.rsplit('/').next().unwrap_or_default())

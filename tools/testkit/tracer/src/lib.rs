@@ -54,6 +54,8 @@ pub struct Config {
     pub listed: Vec<PathBuf>,
     /// The directory that records the node's [`semaphores`].
     pub semaphores: PathBuf,
+    /// The [pipe](uo2cb_sys::reset) that resets the node. Without one, reboot(2) fails.
+    pub reset_pipe: Option<PathBuf>,
 }
 
 /// Where a node's trees are.

@@ -3,11 +3,12 @@
 # Runs Corosync and Pacemaker with the configuration under test on one lab node. Mock agents record events in DIR/events.
 run=$1 me=n$2 root=${3:-}
 if [ -z "${LAB_OWN:-}" ]; then
-    # Pacemaker reboots the host when it panics. To prevent that, drop CAP_SYS_BOOT; /proc/sysrq-trigger is read-only here.
+    # Pacemaker reboots the host when it panics. To prevent that, drop CAP_SYS_BOOT, and cover /proc/sysrq-trigger.
     unset "${!CIB_@}" "${!PCMK_@}" "${!SBD_@}" # these refer to the caller's real cluster
     export LAB_OWN=1 LAB_RUN=$run LAB_NODE=$me PATH=$PATH:/usr/sbin:/sbin LAB_TREE=/sys/kernel/config/cluster/c
     exec unshare --uts --mount --propagation private setpriv --bounding-set=-sys_boot --inh-caps=-sys_boot bash "$0" "$@"
 fi
+[ ! -f /proc/sysrq-trigger ] || mount --bind /dev/null /proc/sysrq-trigger || exit
 if [ -n "$root" ] && [ "$LAB_OWN" = 1 ]; then # --root: use the programs installed there
     mkdir -p /run/root && mount -t tmpfs none /run/root && mkdir /run/root/{new,work,all}
     mount -t overlay none -o "lowerdir=$root,upperdir=/run/root/new,workdir=/run/root/work" /run/root/all || exit

@@ -23,6 +23,7 @@ mod outages;
 mod process_node;
 mod reboot_watch;
 mod requests;
+mod reset_pipe;
 mod service_manager;
 mod stack_exits;
 mod stack_faults;

@@ -21,7 +21,7 @@ use uo2cb_process::daemonize::{Report, runnable_exe, spawn_node};
 use uo2cb_process::parent_death;
 use uo2cb_protocol::{LabNodeState, host_name};
 use uo2cb_sandbox::fallback::{Fallback, PrivateDir, SHADOW_DIR};
-use uo2cb_sandbox::namespaces;
+use uo2cb_sandbox::{namespaces, reset_pipe};
 use uo2cb_sys::error::{CommandError, name_task_limit};
 use uo2cb_sys::process_handle::ProcessHandle;
 use uo2cb_sys::process_tree::to_pid;
@@ -31,6 +31,7 @@ use super::node::{
 };
 use super::node_processes::NodeProcesses;
 use super::node_sandbox::{NodeRoot, NodeSandbox, WhenReady};
+use super::reset_pipe::ResetPipe;
 use crate::rpc::NodeEntry;
 use crate::state_dir::LabDir;
 
@@ -46,6 +47,8 @@ pub(super) struct ProcessNode {
     ipc: Option<File>,
     root: NodeRoot,
     sandbox: NodeSandbox,
+    /// The first command creates it.
+    reset_pipe: Option<ResetPipe>,
     processes: NodeProcesses,
     /// With the ptrace fallback, the directory of the node's shadow and private files.
     fallback: Option<(Fallback, PrivateDir)>,
@@ -129,6 +132,7 @@ impl ProcessNode {
             ipc,
             root,
             sandbox: NodeSandbox::default(),
+            reset_pipe: None,
             processes: NodeProcesses::default(),
             fallback,
         };
@@ -199,6 +203,13 @@ impl NodeBackend for ProcessNode {
 
     fn attach_process(&mut self, client: &UnixStream, plain: bool) -> io::Result<NodeEntry> {
         self.processes.attach(client, plain, &self.process)?;
+        if !plain && self.reset_pipe.is_none() {
+            let on_change = Arc::clone(&self.on_change);
+            let on_reset = move || on_change(StateChange::Reset("reboot(2) or SysRq".into()));
+            self.reset_pipe =
+                Some(ResetPipe::create(reset_pipe(&self.lab_dir.runtime_dir(), self.num), on_reset)?);
+        }
+
         // If this user cannot create namespaces, the holder fails with a better message.
         let root = if self.is_holder(client) { self.root.descriptor().ok() } else { None };
         Ok(NodeEntry {

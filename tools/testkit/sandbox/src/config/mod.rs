@@ -125,6 +125,16 @@ pub enum TreeSource {
     },
 }
 
+impl TreeSource {
+    /// The [pipe](uo2cb_sys::reset) that resets a lab node.
+    pub(crate) fn reset_pipe(&self) -> Option<PathBuf> {
+        match self {
+            Self::Start { .. } => None,
+            Self::Mounted { runtime, node, .. } => Some(crate::paths::reset_pipe(runtime, *node)),
+        }
+    }
+}
+
 /// The network namespace of a sandbox.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Net {

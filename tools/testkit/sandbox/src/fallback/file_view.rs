@@ -9,6 +9,7 @@ use uo2cb_node::device::file_disk::image_link;
 use uo2cb_shadow_socket::TreeKind;
 use uo2cb_sys::error::CommandError;
 use uo2cb_sys::escape::strip_errno;
+use uo2cb_sys::reset::SYSRQ_TRIGGER;
 use uo2cb_tracer::file_disk::FileDisk;
 use uo2cb_tracer::{HOSTNAME_FILE, MOUNT_TABLES, Trees};
 
@@ -259,6 +260,14 @@ impl<'a> FileView<'a> {
             fs::rename(new, &file)?;
         }
         self.redirect(HOSTNAME_FILE, file);
+
+        // Outside a lab, any file serves that not even root can write to.
+        if Path::new(SYSRQ_TRIGGER).exists() {
+            self.redirect(
+                SYSRQ_TRIGGER,
+                sandbox.trees.reset_pipe().unwrap_or_else(|| "/proc/version".into()),
+            );
+        }
 
         let file_systems =
             kernel_modules::file_systems(&fs::read_to_string("/proc/filesystems").unwrap_or_default());

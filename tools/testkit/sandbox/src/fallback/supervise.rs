@@ -181,6 +181,7 @@ fn run_command(
         disks: view.disks,
         listed: view.listed,
         semaphores: node.dir.join(SEMAPHORE_DIR),
+        reset_pipe: sandbox.trees.reset_pipe(),
     };
     let command = prepare_command(sandbox, node, root, argv).map_err(failed)?;
     let log = open_log(&sandbox.log.path)?;

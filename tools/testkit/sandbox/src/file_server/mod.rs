@@ -6,6 +6,7 @@
 
 pub(crate) mod generated_file;
 pub(crate) mod sysctl_overlay;
+pub(crate) mod sysrq_trigger;
 
 use std::io::{self, Read, Write};
 use std::os::fd::OwnedFd;

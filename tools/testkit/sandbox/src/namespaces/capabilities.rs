@@ -13,7 +13,7 @@ use rustix::thread::{CapabilitySet, capabilities, remove_capability_from_boundin
 /// namespaces. All others are dropped, including those that future kernels add.
 ///
 /// - `SYS_ADMIN` is needed to mount. [`crate::syscall_filter`] restricts its other uses.
-/// - `SYS_BOOT` is harmless, because a reboot only terminates the PID namespace.
+/// - `SYS_BOOT` is harmless, because a reboot only terminates the PID namespace, or resets the lab node.
 /// - PAM needs the audit capabilities to set a login UID. These capabilities are harmless, because the
 ///   command cannot open an audit socket.
 const RETAINED: [CapabilitySet; 28] = [

@@ -32,12 +32,12 @@ use self::shared_paths::HostMounts;
 use crate::config::{Sandbox, TreeSource};
 use crate::disks::{Disk, loop_images, plug};
 use crate::dlm;
-use crate::file_server::StartingFileServer;
+use crate::file_server::{StartingFileServer, sysrq_trigger};
 use crate::kernel_modules::configfs_passthrough;
 use crate::namespaces::pid_offset::{PidOffset, inherit_pid_max};
 use crate::paths::{
-    CONFIG, DEBUGFS, DLM, INSTALLED_MARKER, LAYERS, PERSISTENT_ETC, RUNTIME_DIR, SYSFS, backup_mount,
-    in_root, link_current_system,
+    CONFIG, DEBUGFS, DLM, INSTALLED_MARKER, LAYERS, PERSISTENT_ETC, RESET_PIPE, RUNTIME_DIR, SYSFS,
+    backup_mount, in_root, link_current_system, reset_pipe,
 };
 use crate::support::copy::copy_file;
 use crate::support::errors::with_path;
@@ -87,8 +87,9 @@ pub(crate) fn build(sandbox: &Sandbox, disks: &mut Vec<Disk>, program: &Path) ->
     let sysctls = proc_and_sys::protect_proc(&root.join("proc")).map_err(with_path(Path::new("/proc")))?;
     create_run_dir(root).map_err(with_path(Path::new("/run")))?;
 
-    // The file server needs this mount.
-    if let TreeSource::Mounted { runtime, .. } = &sandbox.trees {
+    // The file server needs these mounts.
+    if let TreeSource::Mounted { runtime, node, .. } = &sandbox.trees {
+        bind(&reset_pipe(runtime, *node), &in_root(root, RESET_PIPE), false)?;
         bind(runtime, &in_root(root, RUNTIME_DIR), true)?;
     }
     let mut file_systems = vec![
@@ -97,6 +98,7 @@ pub(crate) fn build(sandbox: &Sandbox, disks: &mut Vec<Disk>, program: &Path) ->
         dlm::file_system(root, &sandbox.trees)?,
     ];
     file_systems.extend(proc_files::lists(root, &mounts)?);
+    file_systems.extend(sysrq_trigger::file_system(root));
     let file_server = StartingFileServer::fork(root, file_systems)?;
     let copies = etc_overlay::start_copying(root)?;
     let mut file_server = file_server.wait()?;

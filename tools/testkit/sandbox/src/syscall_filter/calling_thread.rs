@@ -124,7 +124,7 @@ impl CallingThread<'_> {
     }
 
     /// Opens those of the thread's namespaces that differ from this process's.
-    fn other_namespaces(&self, names: &[&str]) -> Result<Vec<OwnedFd>, Errno> {
+    pub(super) fn other_namespaces(&self, names: &[&str]) -> Result<Vec<OwnedFd>, Errno> {
         let proc = self.resolver.proc();
         let mut others = Vec::new();
         for name in names {

@@ -1,4 +1,4 @@
-//! The command's seccomp filter. It emulates [`statfs`], setgroups(2) and the ioctls of disks, and checks the calls
+//! The command's seccomp filter. It emulates [`statfs`], setgroups(2), reboot(2) and the ioctls of disks, and checks the calls
 //! that could change the host despite the sandbox's namespaces, mounts and reduced capabilities. A process can have
 //! only one filter with a listener, so these jobs share it.
 //!
@@ -21,6 +21,7 @@ mod groups;
 pub mod handler_pool;
 pub(crate) mod host_mount_table;
 mod mount_calls;
+mod reboot;
 mod resolve;
 pub mod seccomp;
 pub mod statfs;
@@ -77,6 +78,7 @@ pub(crate) fn rules() -> Vec<Rule> {
     let no_audit = Rule::new(libc::SYS_socket, Action::Fail(Errno::PROTONOSUPPORT));
     rules.push(no_audit.when(0, libc::AF_NETLINK as u32).when(2, libc::NETLINK_AUDIT as u32));
 
+    rules.push(Rule::new(libc::SYS_reboot, Action::Notify));
     if is_setgroups_denied() {
         rules.push(Rule::new(libc::SYS_setgroups, Action::Notify));
     }
@@ -100,6 +102,9 @@ pub(crate) fn serve(listener: OwnedFd, trees: Vec<TypedTree>) -> io::Result<()> 
             },
             None if i64::from(call.number) == libc::SYS_setgroups => {
                 groups::set(&CallingThread { resolver: &resolver, id: call.thread }, call)
+            }
+            None if i64::from(call.number) == libc::SYS_reboot => {
+                reboot::examine(&CallingThread { resolver: &resolver, id: call.thread }, call)
             }
             _ => mount_calls::examine(&resolver, call),
         };

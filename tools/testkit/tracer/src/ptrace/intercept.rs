@@ -6,6 +6,7 @@ use std::os::unix::ffi::OsStringExt;
 
 use rustix::io::Errno;
 use uo2cb_shadow_socket::TreeKind;
+use uo2cb_sys::reset;
 
 use super::action::{Action, Args, Correction, Failure, Rewrite};
 use super::cpu::LEGACY_READS;
@@ -68,6 +69,7 @@ impl Intercepted<'_> {
             Syscall::Getcwd => self.getcwd(),
             Syscall::Uname => self.uname(),
             Syscall::SetHostname => self.set_hostname(),
+            Syscall::Reboot => self.reboot(),
             Syscall::Mount(point) => self.mount(point),
             Syscall::Unmount(point) if self.find(point)?.is_redirected => Err(Errno::PERM.into()),
             Syscall::Unmount(_) => Ok(Action::Continue),
@@ -287,6 +289,18 @@ impl Intercepted<'_> {
         line.push(b'\n');
         fs::write(self.hostname_file().ok_or(Errno::PERM)?, line).map_err(errno_of)?;
         Ok(Action::Return(0))
+    }
+
+    fn reboot(&self) -> Result<Action, Failure> {
+        let pipe = self.config.reset_pipe.as_ref().ok_or(Errno::PERM)?;
+        if !reset::is_reset_call(&self.args) {
+            return Err(Errno::INVAL.into());
+        }
+        reset::request(pipe).map_err(errno_of)?;
+
+        // The thread sleeps until the node is killed.
+        let values = (0..4).map(|index| (index, 0)).collect();
+        Ok(Action::Rewrite(Rewrite { number: Some(libc::SYS_ppoll), values, ..Rewrite::default() }))
     }
 
     fn uname(&self) -> Result<Action, Failure> {

@@ -126,6 +126,7 @@ mod tests {
             disks: Vec::new(),
             listed: Vec::new(),
             semaphores: PathBuf::new(),
+            reset_pipe: None,
         };
         let map = PathMap::new(&config, &Mounts::default());
 

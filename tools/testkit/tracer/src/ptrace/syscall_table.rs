@@ -120,6 +120,7 @@ pub(super) enum Syscall {
     Getcwd,
     Uname,
     SetHostname,
+    Reboot,
     /// mount(2), with its mount point.
     Mount(Operand),
     Unmount(Operand),
@@ -239,6 +240,7 @@ pub(super) fn describe(number: c_long) -> Option<Syscall> {
         libc::SYS_getcwd => return Some(Syscall::Getcwd),
         libc::SYS_uname => return Some(Syscall::Uname),
         libc::SYS_sethostname => return Some(Syscall::SetHostname),
+        libc::SYS_reboot => return Some(Syscall::Reboot),
         libc::SYS_semget => return Some(Syscall::Semget),
         libc::SYS_prctl => return Some(Syscall::SetDumpable),
         libc::SYS_rt_sigreturn if !cpu::KEEPS_CALL_NUMBER => return Some(Syscall::SignalReturn),
