@@ -25,6 +25,8 @@ use super::{Progress, json_line, parent_death, print_text};
 
 /// How long to wait for a daemon to become ready. The individual startup steps have shorter timeouts.
 pub const READY_TIMEOUT: Duration = Duration::from_secs(60);
+/// The same for a node, which may start 32 regions in turn.
+pub const NODE_READY_TIMEOUT: Duration = Duration::from_secs(300);
 /// The first arguments of a node's daemon.
 const NODE_ARGUMENTS: [&str; 2] = ["mount", "--report"];
 
@@ -176,7 +178,10 @@ pub fn launch_node(
     config: &impl Serialize,
     title: Vec<OsString>,
 ) -> Result<(Child, String), CommandError> {
-    await_report(spawn_node(command.stdin(Stdio::null()), config, title).map_err(start_error)?, READY_TIMEOUT)
+    await_report(
+        spawn_node(command.stdin(Stdio::null()), config, title).map_err(start_error)?,
+        NODE_READY_TIMEOUT,
+    )
 }
 
 /// If this process has the [`node_arguments`], reads its configuration.

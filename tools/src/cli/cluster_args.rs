@@ -140,7 +140,10 @@ impl ClusterArgs {
         if cluster.settings.global == Some(true) {
             sort_like_conf(&mut regions, &cluster.regions);
         }
-        Ok(Some(ResolvedCluster { setup: ClusterSetup { cluster, local, regions, owns_disks: false }, file }))
+        Ok(Some(ResolvedCluster {
+            setup: ClusterSetup { cluster, local, regions, owns_disks: false, is_first_boot_of_all: false },
+            file,
+        }))
     }
 
     /// Returns a hint if the file lists global heartbeat regions whose devices were not specified.

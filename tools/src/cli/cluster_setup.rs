@@ -103,7 +103,7 @@ pub(crate) fn apply(
     });
 
     let waiter = waiter.unwrap_or_else(|| Waiter::new(node.clock()));
-    start_all(node, &setup.cluster.name, &setup.regions, checked_disks, waiter, is_cancelled)
+    start_all(node, setup, checked_disks, waiter, is_cancelled)
 }
 
 /// The heartbeat device of a region.
@@ -144,19 +144,18 @@ struct PendingRegion<'a> {
 
 /// Creates the regions of a cluster, and waits until every region with a device is steady. Stops waiting if
 /// `is_cancelled` returns true. `disks` has one entry for each region with a device, in the order of
-/// `regions`.
+/// the regions.
 fn start_all(
     node: &Node,
-    cluster: &str,
-    regions: &[NewRegion],
+    setup: &ClusterSetup,
     disks: Vec<Result<Disk, CommandError>>,
     mut waiter: Waiter,
     is_cancelled: impl Fn() -> bool,
 ) -> Result<(), CommandError> {
     let mut pending = Vec::new();
     let mut disks = disks.into_iter();
-    for region in regions {
-        let dir = format!("cluster/{cluster}/heartbeat/{}", region.name);
+    for region in &setup.regions {
+        let dir = format!("cluster/{}/heartbeat/{}", setup.cluster.name, region.name);
         node.mkdir(&dir)
             .map_err(|error| CommandError::new(error.refusal().to_string()).in_region(&region.name))?;
         if region.device.is_none() {
@@ -167,6 +166,9 @@ fn start_all(
             let disk = disk?;
             let start = start_region(node, &dir, &disk).map_err(|error| error.in_region(&region.name))?;
             pending.push(PendingRegion { name: &region.name, dir, start, _slot_claim: disk.slot_claim });
+        }
+        if setup.starts_regions_in_turn() {
+            wait_until_steady(node, std::mem::take(&mut pending), &mut waiter, &is_cancelled)?;
         }
     }
 

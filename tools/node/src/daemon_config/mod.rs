@@ -76,6 +76,16 @@ pub struct ClusterSetup {
     pub regions: Vec<NewRegion>,
     /// Whether the caller has already checked that nothing else uses the regions' disks.
     pub owns_disks: bool,
+    /// Whether all peers are booting for the first time too. No peer can then notice the order in which regions start.
+    pub is_first_boot_of_all: bool,
+}
+
+impl ClusterSetup {
+    /// Whether each region must be steady before the next one starts, as with `o2cb start-heartbeat`. A node that reboots
+    /// quickly is then always up in some region.
+    pub fn starts_regions_in_turn(&self) -> bool {
+        self.cluster.settings.global == Some(true) && !self.is_first_boot_of_all
+    }
 }
 
 /// A region to create.
@@ -110,7 +120,13 @@ mod tests {
         };
         let config = DaemonConfig {
             node,
-            cluster: Some(ClusterSetup { cluster, local: "n1".into(), regions, owns_disks: true }),
+            cluster: Some(ClusterSetup {
+                cluster,
+                local: "n1".into(),
+                regions,
+                owns_disks: true,
+                is_first_boot_of_all: false,
+            }),
             fast_clock: Some(ClockSource::Shared(path)),
             ..DaemonConfig::default()
         };

@@ -154,12 +154,14 @@ impl LabLayout {
         lab_dir: &LabDir,
         node: u8,
         cluster: Option<&Cluster>,
+        is_first_boot: bool,
     ) -> DaemonConfig {
         let setup = |cluster: &Cluster| ClusterSetup {
             cluster: cluster.clone(),
             local: self.node_name(node),
             regions: self.boot_regions(cluster),
             owns_disks: true,
+            is_first_boot_of_all: is_first_boot,
         };
         let node_config = NodeConfig {
             role: Role::LabNode,

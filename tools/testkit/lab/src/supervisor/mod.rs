@@ -345,8 +345,8 @@ impl Supervisor {
 
     fn boot_node(&mut self, num: u8, boot: BootConfig) -> Result<(), CommandError> {
         let Self { lab_dir, layout, network, nodes, vm_snapshot, sender, observer, fallback, .. } = self;
-        let config = layout.daemon_config(lab_dir, num, boot.cluster.as_ref());
         let node = find_node(nodes, num).map_err(CommandError::new)?;
+        let config = layout.daemon_config(lab_dir, num, boot.cluster.as_ref(), node.incarnation().1 == 0);
         let root = node.root.clone();
         node.start(boot, |incarnation| {
             let events = sender.clone();
