@@ -12,6 +12,7 @@ use rustix::io::{ioctl_fionbio, ioctl_fionread};
 use rustix::pipe::{PipeFlags, pipe_with};
 use uo2cb_process::spawn;
 use uo2cb_sys::error::CommandError;
+use uo2cb_sys::procfs::fd_path;
 
 use crate::LabDir;
 use crate::output_log::LoggedOutput;
@@ -22,6 +23,7 @@ use crate::tail_file::TailFile;
 pub struct OutputPipes(Arc<Mutex<Vec<Weak<Mutex<Copier>>>>>);
 
 /// The output of one command.
+#[derive(Clone)]
 pub(crate) struct Output(Arc<Mutex<Copier>>);
 
 impl Output {
@@ -31,6 +33,13 @@ impl Output {
         copier.copy_available();
         copier.output.last_lines()
     }
+
+    /// Returns another write end of the pipe, if processes of the command still hold it open.
+    pub(crate) fn reopen(&self) -> Option<OwnedFd> {
+        let copier = self.0.lock();
+        let writer = copier.is_open.then(|| File::options().write(true).open(fd_path(&*copier.pipe)));
+        Some(writer?.ok()?.into())
+    }
 }
 
 struct Copier {
@@ -38,6 +47,8 @@ struct Copier {
     /// Reads from `pipe`.
     output: LoggedOutput<Arc<File>>,
     file: Option<TailFile>,
+    /// Whether the thread will go on copying.
+    is_open: bool,
 }
 
 impl OutputPipes {
@@ -51,7 +62,7 @@ impl OutputPipes {
         let lab_dir = LabDir::open(lab).map_err(failed)?;
         let output = LoggedOutput::new(Arc::clone(&pipe), &lab_dir, node).map_err(failed)?;
         let file = path.map(TailFile::open).transpose()?;
-        let copier = Arc::new(Mutex::new(Copier { pipe: Arc::clone(&pipe), output, file }));
+        let copier = Arc::new(Mutex::new(Copier { pipe: Arc::clone(&pipe), output, file, is_open: true }));
         let output = Output(Arc::clone(&copier));
 
         let mut copiers = self.0.lock();
@@ -90,6 +101,7 @@ impl Copier {
         if let Some(file) = &mut self.file {
             let _ = file.write_all(&buffer[..count]);
         }
-        count > 0
+        self.is_open = count > 0;
+        self.is_open
     }
 }

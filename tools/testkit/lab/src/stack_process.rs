@@ -184,7 +184,7 @@ pub enum StackExit {
 pub struct StackProcess {
     child: Child,
     process: ProcessHandle,
-    /// Set once a fault has signaled the stack to exit. Contains the killed processes. They
+    /// Set once a fault has signaled the stack to exit. Contains the signaled processes. They
     /// must exit before the stack restarts, because they may still hold its port.
     killed: Option<Vec<ProcessHandle>>,
     /// The processes that are stopped to simulate a hang. Dropping an entry resumes them.
@@ -252,11 +252,13 @@ impl StackProcess {
 
     /// Sends SIGTERM to the stack.
     pub fn terminate(&mut self) {
-        self.killed.get_or_insert_default();
         let run = self.descendants();
         // `lab run` starts a helper process that only supervises the stack. Send the signal to the helper's
         // descendants, and not to the helper.
-        process_tree::signal(process_tree::descendants(run.into_iter().collect()), Signal::TERM);
+        let stack = process_tree::descendants(run.into_iter().collect());
+        let handles = stack.iter().filter_map(|pid| ProcessHandle::open(*pid).ok()?);
+        self.killed.get_or_insert_default().extend(handles);
+        process_tree::signal(stack, Signal::TERM);
     }
 
     /// Kills the stack.
@@ -287,12 +289,16 @@ impl StackProcess {
         }
     }
 
-    fn descendants(&self) -> HashSet<Pid> {
+    /// The processes below `lab run`. A signaled process and its children count even if they have lost their parent.
+    pub(crate) fn descendants(&self) -> HashSet<Pid> {
         // The PID of a reaped process may have been reused.
-        if self.process.has_exited(Duration::ZERO) {
-            return HashSet::new();
-        }
-        process_tree::descendants(vec![Pid::from_child(&self.child)])
+        let running = |process: &ProcessHandle| (!process.has_exited(Duration::ZERO)).then(|| process.pid());
+        let signaled: Vec<_> = self.killed.iter().flatten().filter_map(running).collect();
+
+        let mut all =
+            process_tree::descendants(signaled.iter().copied().chain(running(&self.process)).collect());
+        all.extend(signaled);
+        all
     }
 }
 

@@ -46,6 +46,8 @@ struct Unit {
     /// The PID of the host's process in the boot to which `state` belongs.
     boot: Option<u32>,
     state: State,
+    /// The output of the last run. The processes that it has left behind may keep that open.
+    output: Option<Output>,
     status: StackStatus,
 }
 
@@ -94,7 +96,8 @@ impl ServiceManager {
     }
 
     pub(super) fn add(&mut self, host: u8, command: Vec<OsString>) {
-        let unit = Unit { command, boot: None, state: State::Idle, status: StackStatus::default() };
+        let unit =
+            Unit { command, boot: None, state: State::Idle, output: None, status: StackStatus::default() };
         self.units.insert(host, unit);
     }
 
@@ -208,7 +211,7 @@ impl Supervisor {
                         self.count_exit(host, &mut unit.status, exit);
                     }
                     if !is_paused && (host == SERVICE || !self.manager.is_deferred) {
-                        unit.state = self.start_command(host, boot, &unit.command);
+                        unit.state = self.start_command(host, boot, unit);
                     }
                 }
             },
@@ -216,8 +219,8 @@ impl Supervisor {
         }
     }
 
-    fn start_command(&mut self, host: u8, boot: u32, command: &[OsString]) -> State {
-        match self.spawn_command(host, boot, command) {
+    fn start_command(&mut self, host: u8, boot: u32, unit: &mut Unit) -> State {
+        match self.spawn_command(host, boot, unit) {
             Ok(running) => State::Running(running),
             Err(error) => {
                 let why = format!("cannot start the command of {}: {error}", host_name(host));
@@ -228,12 +231,17 @@ impl Supervisor {
         }
     }
 
-    fn spawn_command(&self, host: u8, boot: u32, command: &[OsString]) -> io::Result<Running> {
+    fn spawn_command(&self, host: u8, boot: u32, unit: &mut Unit) -> io::Result<Running> {
         let ServiceManager { launcher, output_dir, .. } = &self.manager;
         let copy = output_dir.as_ref().filter(|_| host != SERVICE).map(|dir| output_path(dir, host));
-        let (pipe, output) = launcher.output.open(self.lab_dir.path(), host, copy.as_deref())?;
+        let (pipe, output) = match unit.output.take().and_then(|last| Some((last.reopen()?, last))) {
+            Some(reopened) => reopened,
+            None => launcher.output.open(self.lab_dir.path(), host, copy.as_deref())?,
+        };
+        unit.output = Some(output.clone());
+
         let failure = failure_path(&self.lab_dir.runtime_dir(), host);
-        let process = launcher.spawn_command(host, boot, command, failure, pipe)?;
+        let process = launcher.spawn_command(host, boot, &unit.command, failure, pipe)?;
 
         let exit = process.handle().try_clone()?;
         let events = self.sender.clone();
