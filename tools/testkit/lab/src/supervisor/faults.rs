@@ -153,12 +153,15 @@ impl Supervisor {
     /// Starts a clean shutdown of a node.
     pub(super) fn stop_node(&mut self, num: u8) {
         self.refresh_call_faults(num);
+        let mut stacks = self.stack_exits.reported_processes();
+        stacks.extend(self.manager.process(num).iter().flat_map(|running| running.process.descendants()));
+
         let Ok(node) = find_node(&mut self.nodes, num) else { return };
         // A stack may exit with an error after SIGTERM.
         if let Some(observer) = &self.observer {
             observer.record_kill(None, num, node.booted);
         }
-        node.start_shutdown();
+        node.start_shutdown(&stacks);
     }
 
     pub(super) fn change_links(

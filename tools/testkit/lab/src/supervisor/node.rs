@@ -92,13 +92,17 @@ pub(super) struct Node {
     pub(super) root: NodeRoot,
     backend: Option<Box<dyn NodeBackend>>,
     shutdown: Shutdown,
+    /// The stack's processes, once a clean shutdown has signaled them.
+    stopping_stack: HashSet<Pid>,
 }
 
 /// How far the lab has gone in taking a node down.
 #[derive(Clone, Copy, PartialEq)]
 enum Shutdown {
     NotRequested,
-    /// The node's commands have got SIGTERM, and may take until this time.
+    /// The node's stack has got SIGTERM, and may take until this time.
+    Stack(Instant),
+    /// The same for the node's other commands.
     Commands(Instant),
     /// The node itself has got SIGTERM. A second one would make it exit immediately and uncleanly.
     Terminated,
@@ -151,6 +155,7 @@ impl Node {
             root: NodeRoot::default(),
             backend: None,
             shutdown: Shutdown::NotRequested,
+            stopping_stack: HashSet::new(),
         }
     }
 
@@ -262,25 +267,40 @@ impl Node {
         self.backend.as_ref().map(|backend| backend.commands()).unwrap_or_default()
     }
 
-    /// Sends SIGTERM to the node's commands. [`continue_shutdown`](Self::continue_shutdown) then stops the node.
-    pub(super) fn start_shutdown(&mut self) {
+    /// Sends SIGTERM to those of `stacks` that run on this node. [`continue_shutdown`](Self::continue_shutdown) does the
+    /// rest.
+    pub(super) fn start_shutdown(&mut self, stacks: &HashSet<Pid>) {
         if self.shutdown == Shutdown::NotRequested {
-            self.shutdown = Shutdown::Commands(Instant::now() + SHUTDOWN_TIMEOUT);
-            process_tree::signal(self.commands(), Signal::TERM);
+            self.shutdown = Shutdown::Stack(Instant::now() + SHUTDOWN_TIMEOUT);
+            self.stopping_stack = &self.commands() & stacks;
+            process_tree::signal(self.stopping_stack.clone(), Signal::TERM);
         }
         self.resume();
     }
 
     pub(super) fn is_awaiting_commands(&self) -> bool {
-        matches!(self.shutdown, Shutdown::Commands(_)) && !self.is_down()
+        matches!(self.shutdown, Shutdown::Stack(_) | Shutdown::Commands(_)) && !self.is_down()
     }
 
-    /// Stops the node once its commands have exited, or their time is up.
+    /// Signals the other commands once the stack has exited or its time is up. Stops the node after them likewise.
     pub(super) fn continue_shutdown(&mut self) {
-        if let (Shutdown::Commands(deadline), false) = (self.shutdown, self.is_down()) {
-            if Instant::now() >= deadline || self.commands().is_empty() {
-                self.stop();
-            }
+        if !self.is_awaiting_commands() {
+            return;
+        }
+        let commands = self.commands();
+        // A process that the stack starts while it shuts down belongs to it.
+        self.stopping_stack.retain(|pid| commands.contains(pid));
+        self.stopping_stack.extend(process_tree::descendants(self.stopping_stack.iter().copied().collect()));
+        let others = &commands - &self.stopping_stack;
+
+        let now = Instant::now();
+        if matches!(self.shutdown, Shutdown::Stack(deadline) if now >= deadline || self.stopping_stack.is_empty())
+        {
+            self.shutdown = Shutdown::Commands(now + SHUTDOWN_TIMEOUT);
+            process_tree::signal(others.clone(), Signal::TERM);
+        }
+        if matches!(self.shutdown, Shutdown::Commands(deadline) if now >= deadline || others.is_empty()) {
+            self.stop();
         }
     }
 

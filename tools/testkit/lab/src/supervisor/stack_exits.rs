@@ -3,12 +3,18 @@
 //! The lab restarts its own stacks, so an exit of one is a violation only while its node is a member. Nothing restarts
 //! a stack of `lab run --log`, so each of its crashes is a violation.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
+use std::os::unix::net::UnixStream;
 use std::process::ExitStatus;
+use std::time::Duration;
 
 use crossbeam_channel::{Receiver, Sender, bounded};
+use rustix::process::Pid;
+use uo2cb_control::peer_pid;
 use uo2cb_fast_clock::unix_now;
 use uo2cb_protocol::{StackRule, Violation, make};
+use uo2cb_sys::process_handle::ProcessHandle;
+use uo2cb_sys::process_tree::{descendants, to_pid};
 
 use super::Supervisor;
 use crate::crash::Crash;
@@ -18,6 +24,8 @@ pub(super) struct StackExits {
     /// The number of stacks, except those of `lab run` that have exited with 0. Such a command may have left a daemon,
     /// whose exit the lab cannot see.
     stacks: usize,
+    /// The processes of `lab run --log` that have started stacks.
+    reporters: Vec<ProcessHandle>,
     /// For each node, the last crash that an injected error has excused.
     excused: BTreeMap<u8, Crash>,
     /// Each is disconnected once the observer has judged an exit.
@@ -27,6 +35,20 @@ pub(super) struct StackExits {
 impl StackExits {
     pub(super) fn add_stack(&mut self) {
         self.stacks += 1;
+    }
+
+    /// Adds a stack that `client` is starting.
+    pub(super) fn add_reported_stack(&mut self, client: &UnixStream) {
+        self.add_stack();
+        let pid = peer_pid(client).and_then(to_pid);
+        self.reporters.retain(|known| !known.has_exited(Duration::ZERO) && Some(known.pid()) != pid);
+        self.reporters.extend(pid.and_then(|pid| ProcessHandle::open(pid).ok()?));
+    }
+
+    /// The processes of the stacks of `lab run --log`, on all nodes.
+    pub(super) fn reported_processes(&self) -> HashSet<Pid> {
+        let running = self.reporters.iter().filter(|reporter| !reporter.has_exited(Duration::ZERO));
+        descendants(running.map(ProcessHandle::pid).collect())
     }
 
     /// The decision is awaited until the result is dropped.
