@@ -21,6 +21,7 @@ mod node_identity;
 mod node_lists;
 mod node_processes;
 mod observation_gap;
+mod one_host;
 mod pause;
 mod resource_limits;
 mod run_join;

@@ -51,7 +51,7 @@ fn daemons_are_found_by_later_commands(user: User) {
 
     let sees_pid_file =
         |options: &str| labs.run(&format!("lab run {options} -- ls /run/daemon.pid")).status.success();
-    assert!(!sees_pid_file("1"));
+    assert!(sees_pid_file("1"));
     assert!(!sees_pid_file("2 --shared-namespaces"));
 
     // As on a real host, the daemon dies with the node, and /run is empty after the next boot.
