@@ -33,25 +33,26 @@ const JOIN_TIMEOUT: Duration = Duration::from_secs(10);
 const JOIN_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// The namespace types in which a sandbox may differ from the caller, with their names in `/proc/PID/ns`.
-const NAMESPACES: [(&str, ThreadNameSpaceType); 7] = [
+const NAMESPACES: [(&str, ThreadNameSpaceType); 6] = [
     ("user", ThreadNameSpaceType::USER),
     ("ipc", ThreadNameSpaceType::INTER_PROCESS_COMMUNICATION),
     ("uts", ThreadNameSpaceType::HOST_NAME_AND_NIS_DOMAIN_NAME),
     ("net", ThreadNameSpaceType::NETWORK),
     ("pid", ThreadNameSpaceType::PROCESS_ID),
     ("time", ThreadNameSpaceType::TIME),
-    ("mnt", ThreadNameSpaceType::MOUNT),
 ];
 
-/// Enters the namespaces of the running sandbox whose init is `init`.
-pub(crate) fn join(init: Pid) -> io::Result<()> {
+/// Enters the namespaces of the running sandbox whose init is `init`, except for its mounts. Returns the function with which a child enters
+/// those too. The parent needs the host's /proc, to find out who sends its signals.
+pub(crate) fn join(init: Pid) -> io::Result<impl FnOnce() -> io::Result<()>> {
     let process = pidfd_open(init, PidfdFlags::empty())?;
     let mut differing = ThreadNameSpaceType::empty();
     for (name, kind) in NAMESPACES {
         // setns(2) fails for a user namespace that the caller is already in. A type that the kernel lacks is equal too.
         differing.set(kind, namespace("self", name) != namespace(init, name));
     }
-    Ok(move_into_thread_name_spaces(process.as_fd(), differing)?)
+    move_into_thread_name_spaces(process.as_fd(), differing)?;
+    Ok(move || Ok(move_into_thread_name_spaces(process.as_fd(), ThreadNameSpaceType::MOUNT)?))
 }
 
 /// Enters a new user namespace, in which this process is root. The same unshare(2) call also creates the

@@ -67,8 +67,12 @@ impl NodeCommand {
 
         let failed = |error| sandbox_error("cannot enter the node's sandbox", error);
         let daemon = self.daemon.try_clone().map_err(failed)?;
-        namespaces::join(self.init).map_err(failed)?;
-        Parent::new(Some(daemon))?.supervise(|link| self.supervise(additions, link, argv))?.reason.reproduce()
+        let join_mounts = namespaces::join(self.init).map_err(failed)?;
+        let supervise = |link: &ParentLink| {
+            join_mounts().map_err(failed)?;
+            self.supervise(additions, link, argv)
+        };
+        Parent::new(Some(daemon))?.supervise(supervise)?.reason.reproduce()
     }
 
     fn open_additions(&self) -> Result<Additions, CommandError> {
