@@ -163,7 +163,7 @@ fn output_in_a_private_working_directory_causes_a_warning() {
             .arg(labs.program_for_user_namespace());
 
         let (_, errors) = expect_exit(&mut command, 0);
-        assert_eq!(errors.contains(&format!("{dir} are discarded")), is_private, "{dir}: {errors}");
+        assert_eq!(errors.contains(&format!("{dir} do not reach the host")), is_private, "{dir}: {errors}");
     }
 }
 

@@ -209,7 +209,7 @@ fn shared_commands_follow_their_node() {
     let daemon: i32 = daemon.trim().parse().unwrap();
     assert_eq!(on(1, "cat /run/file; uname -n"), "kept\nn1\n");
     assert_eq!(on(2, "test ! -e /run/file; uname -n"), "n2\n");
-    assert_eq!(labs.sh(1, "test ! -e /run/file; cat node/n1/local"), "1\n");
+    assert_eq!(labs.sh(1, "cat /run/file node/n1/local"), "kept\n1\n");
 
     let is_stopped = || processes::state(daemon).is_some_and(|state| matches!(state, 't' | 'T'));
     until("the daemon sleeps", || processes::cmdline(daemon).starts_with("sleep") && !is_stopped());

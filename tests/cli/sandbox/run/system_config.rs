@@ -97,12 +97,16 @@ fn node_settings_persist_across_commands() {
     let labs = Labs::of(User::Current);
     require_root_sandbox();
 
-    labs.up_fast("--nodes 1");
-    let run = |line: &str| ok(&mut on_mock_host("", ".", labs.command("lab run 1 -- sh -c").arg(line)));
+    let script = r#"
+        "$0" lab up --nodes 1 --mode user --die-with-parent >&2
+        "$0" lab run 1 -- sh -c 'cat /etc/sysconfig/o2cb; echo O2CB_STACK=o2cb >>/etc/sysconfig/o2cb'
+        echo; "$0" lab run 1 -- cat /etc/sysconfig/o2cb; "$0" lab down >&2"#;
 
-    let settings = run("cat /etc/sysconfig/o2cb; echo O2CB_STACK=o2cb >>/etc/sysconfig/o2cb");
-    assert!(settings.starts_with("O2CB_ENABLED=true\nO2CB_BOOTCLUSTER=c\n"), "{settings}");
-    assert_eq!(run("cat /etc/sysconfig/o2cb"), settings + "O2CB_STACK=o2cb\n");
+    let output = ok(&mut on_mock_host("", ".", &labs.shell(script)));
+
+    let (before, after) = output.split_once("\n\n").unwrap();
+    assert!(before.starts_with("O2CB_ENABLED=true\nO2CB_BOOTCLUSTER=c\n"), "{output}");
+    assert_eq!(after, format!("{before}\nO2CB_STACK=o2cb\n"));
 }
 
 /// The sandbox uses the host's disk and log files directly, even below /etc, where other files are private

@@ -168,14 +168,13 @@ fn other_changes_stay_private() {
 
 #[test]
 #[ignore = "host tier: needs root"]
-fn the_new_files_of_a_lab_node_reach_the_host_or_cause_a_warning() {
+fn the_new_files_of_a_lab_node_stay_there_with_a_warning() {
     let rows = "
         \"$UO\" lab up --nodes 2 --mode user --die-with-parent >/dev/null 2>&1; echo $? => 0
-        uo lab run all -- sh -c 'echo $UO2CB_NODE >$UO2CB_NODE.xml'; cat n1.xml n2.xml => 0 n1 n2
+        uo lab run 2 -- touch n2.xml; errors 'does not get /n2.xml'; test -e n2.xml || echo private => 0 does not get /n2.xml private
+        (cd /opt; uo lab run 2 -- touch n2.xml; errors 'do not reach the host') => 0 do not reach the host
         uo lab run 1 --shared-namespaces -- touch kept; errors 'does not get /kept' => 0 does not get /kept
         uo lab run 1 --shared-namespaces -- ls kept; wc -l <$ERRORS => kept 0 0
-        uo lab run all -- sh -c 'echo $UO2CB_NODE >both'; grep -c '^n[12]$' both => 0 1
-        uo lab run all -- sh -c 'echo again >$UO2CB_NODE.xml'; cat n1.xml n2.xml => 0 again again
         uo lab down | tail -n 1 => 0";
     check_on_host("/", rows);
 }
