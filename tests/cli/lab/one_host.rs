@@ -102,6 +102,10 @@ fn reboot_kills_the_node_as_a_self_fence() {
         assert!(!output.status.success() && output.stdout.is_empty(), "{fallback}: {output:?}");
         labs.ok("lab wait fenced n2");
         assert_eq!(labs.status("lab").nodes[1].lab.fenced_by.as_deref(), Some("n2"), "{fallback}");
+
+        labs.ok("lab start 2");
+        labs.command("lab run 2 -- sh -c").arg(reboot()).status().unwrap();
+        labs.ok("lab start 2");
     }
 }
 
@@ -111,7 +115,8 @@ fn reboot_kills_the_node_as_a_self_fence() {
 #[ignore = "vm tier: needs QEMU"]
 fn sysrq_resets_only_the_node() {
     let script = r#"
-        unset UO2CB_RUNTIME_DIR; modprobe fuse; cp uo2cb /run; cd /run; PATH=/run:$PATH
+        unset UO2CB_RUNTIME_DIR; modprobe fuse; mkdir /w; mount -t tmpfs none /w
+        cp uo2cb /w; cd /w; PATH=/w:$PATH
         for fallback in never force; do
             export UO2CB_FALLBACK=$fallback
             uo2cb run -- sh -c 'echo b >/proc/sysrq-trigger' 2>/dev/null || echo refused
@@ -134,7 +139,7 @@ fn sysrq_resets_only_the_node() {
 #[test]
 fn peers_do_not_notice_a_quick_reboot_with_global_heartbeat() {
     let labs = Labs::of(User::Current);
-    labs.up_fast("--nodes 2 --disks 3 --set mode=global");
+    labs.ok("lab up --fast-clock --nodes 2 --disks 3 --set mode=global,dead_threshold=31");
 
     for step in ["sleep 10s", "kill 2", "start 2", "sleep 100s"] {
         labs.ok(&format!("lab {step}"));
@@ -150,7 +155,7 @@ fn peers_do_not_notice_a_quick_reboot_with_global_heartbeat() {
 fn a_stack_is_restarted_only_after_its_signaled_processes() {
     for on_signal in ["sleep 1; exit", ""] {
         let labs = Labs::with_namespaces(User::Current);
-        let lock = "exec 9>/run/lock; flock -n 9 || echo overlap";
+        let lock = "exec 9>/run/daemon.pid; flock -n 9 || echo overlap";
         labs.write(
             "daemon.sh",
             format!("{lock}; trap '{on_signal}' TERM; echo up; while :; do sleep 0.1; done"),

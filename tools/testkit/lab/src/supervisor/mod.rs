@@ -131,6 +131,8 @@ pub struct Supervisor {
     sender: Sender<Event>,
     /// The node actions in progress, each with its node and the client that waits for the reply.
     pending_actions: Vec<(NodeAction, u8, UnixStream)>,
+    /// The clients that want to start a node that is still being killed.
+    early_starts: Vec<(u8, UnixStream)>,
     held_fences: Vec<HeldFence>,
     /// The clients that requested the shutdown. They are sent an error for each guest kernel that crashes
     /// during the shutdown.

@@ -186,6 +186,10 @@ impl Node {
         self.is_down() || matches!(self.shutdown, Shutdown::Terminated | Shutdown::Killed)
     }
 
+    pub(super) fn is_being_killed(&self) -> bool {
+        self.shutdown == Shutdown::Killed && !self.is_down()
+    }
+
     /// Whether the node was killed or fenced before it was told to shut down.
     pub(super) fn was_taken_down_first(&self) -> bool {
         matches!(self.state, LabNodeState::Killed | LabNodeState::Fenced)

@@ -218,6 +218,7 @@ impl Supervisor {
             events,
             sender,
             pending_actions: Vec::new(),
+            early_starts: Vec::new(),
             held_fences: Vec::new(),
             shutdown_clients: Vec::new(),
             shutdown_started: None,
