@@ -25,7 +25,7 @@ modprobe no-such-module 2>/dev/null || echo refused => refused
 modprobe ocfs2 && grep -c -w ocfs2 /proc/filesystems => 1
 ls -d /sys/module/ocfs2 => /sys/module/ocfs2
 modprobe ocfs2_stack_user 2>/dev/null || cat /sys/fs/ocfs2/loaded_cluster_plugins => o2cb
-cat /sys/module/ocfs2_dlmfs/parameters/capabilities => bast stackglue
+cat /sys/module/ocfs2_dlmfs/parameters/capabilities => stackglue
 cat /proc/sys/fs/ocfs2/nm/hb_ctl_path => /sbin/ocfs2_hb_ctl
 cd /proc/sys/fs/ocfs2/nm; echo /x >hb_ctl_path; cat hb_ctl_path => /x
 

@@ -332,7 +332,8 @@ pub(crate) fn add_to_sysfs(sys: &mut SysctlOverlay) {
         }
     }
 
-    sys.texts.get_mut().insert(directory(DLMFS).join("parameters/capabilities"), "bast stackglue\n".into());
+    // The kernel also has `bast`, with which a program would wait in poll(2) for another node's request.
+    sys.texts.get_mut().insert(directory(DLMFS).join("parameters/capabilities"), "stackglue\n".into());
 }
 
 /// Returns the current use count if `path`, relative to /sys, is the `refcnt` file of an emulated module.
