@@ -48,7 +48,11 @@ while (my ($name, $call, @arguments) = split ' ', <STDIN> // '') {
         pipe my $requests, $files{$name}{requests} or die "pipe: $!";
         next if $files{$name}{pid} = fork // die "fork: $!";
         %files = ();
-        my %calls = (join => sub { mkdir '/dlm/R' }, unlink => sub { unlink "/dlm/R/$arguments[0]" });
+        my %calls = (
+            join => sub { mkdir '/dlm/R' },
+            leave => sub { rmdir '/dlm/R' },
+            unlink => sub { unlink "/dlm/R/$arguments[0]" },
+        );
         if ($calls{$call}) {
             print "$name ", $calls{$call}->() ? 'ok' : errno(), "\n";
         } else {

@@ -45,4 +45,13 @@ macro_rules! scenarios {
     )*};
 }
 
-scenarios!(healthy, crash_user, crash_user_waiter_first, reboot_user, eviction_user, reboot_disk);
+scenarios!(
+    healthy,
+    crash_user,
+    crash_user_waiter_first,
+    reboot_user,
+    eviction_user,
+    reboot_disk,
+    late_joiner,
+    value_master
+);

@@ -6,7 +6,7 @@ A line of a scenario is one of these steps:
 
     lab ARGUMENTS      a lab command. The first is `up`, after which all nodes are up and linked
     link N on M        creates the symlink of node N in the tree of node M; `unlink` removes it
-    NAME on N: CALL    a new process on node N joins the domain R, unlinks a lock, or opens or tries one
+    NAME on N: CALL    a new process on node N joins or leaves the domain R, unlinks a lock, or opens or tries one
     NAME: CALL         that process reads, writes, polls or closes its lock, or gets a signal
     NAME               the state of its last call
 

@@ -57,7 +57,7 @@ for_each_user!(a_domain_pins_regions, needs(Fuse, Namespaces));
 
 #[needs(Fuse, Namespaces)]
 #[test]
-fn a_domain_on_a_lab_node_acknowledges_events_and_ends_with_its_sandbox() {
+fn a_domain_on_a_lab_node_acknowledges_events_and_outlasts_its_command() {
     let labs = Labs::of(User::Current);
     labs.up_fast("");
     labs.ok("lab wait agreed R");
@@ -65,7 +65,7 @@ fn a_domain_on_a_lab_node_acknowledges_events_and_ends_with_its_sandbox() {
     let script = "mkdir /dlm/R; uo2cb lab kill 3 >&2; uo2cb wait down n3 >&2; busy R";
     assert_eq!(labs.sh(2, &format!("{BUSY}; {script}")), "busy\n");
 
-    until("the region is released", || labs.sh(2, &format!("{BUSY}; busy R")) == "removed\n");
+    assert_eq!(labs.sh(2, &format!("{BUSY}; busy R; rmdir /dlm/R; busy R")), "busy\nremoved\n");
 }
 
 /// Defines `lock MODE`, which prints whether the lock R/lock is granted without a wait.
@@ -87,6 +87,8 @@ fn a_lock_excludes_the_other_nodes_of_a_lab() {
         let answers = labs.sh(node, &format!("{LOCK}; lock O_RDONLY; lock O_RDWR"));
         drop(holder.stdin.take());
         assert!(holder.wait().unwrap().success());
+        // A closed lock stays with its node.
+        labs.ok("lab run all -- rm -f /dlm/R/lock");
         collapse_whitespace(&answers)
     };
 
@@ -132,6 +134,37 @@ fn a_node_that_is_stopped_releases_its_locks() {
 
     labs.ok("lab stop 2");
     assert_eq!(labs.sh(1, &format!("{LOCK}; lock O_RDWR; uo2cb wait up n2 --timeout 0 >&2")), "granted\n");
+}
+
+/// The pause exceeds the time for which a client waits for a node.
+#[needs(Fuse, Namespaces)]
+#[test]
+fn a_long_pause_fails_no_call() {
+    let labs = Labs::of(User::Current);
+    labs.ok("lab up --nodes 1 --mode user");
+    let script = "until [ -e end ]; do mkdir /dlm/R; : <>/dlm/R/lock; rm -r /dlm/R; : >started; done";
+    let mut user = KillOnDrop(labs.command("lab run 1 -- sh -ec").arg(script).spawn().unwrap());
+    until("the loop runs", || labs.path("started").exists());
+
+    for step in ["pause 1", "sleep 6s", "resume 1"] {
+        labs.ok(&format!("lab {step}"));
+    }
+
+    labs.write("end", "");
+    assert!(user.0.wait().unwrap().success());
+}
+
+#[needs(Fuse, Namespaces)]
+#[test]
+fn a_symlink_from_before_the_first_domain_and_the_last_boot_evicts_nobody() {
+    let labs = Labs::of(User::Current);
+    labs.ok("lab up --nodes 2 --mode user");
+    labs.sh(1, "ln -s $PWD/node/* heartbeat/R");
+    labs.ok("lab kill 2");
+    labs.ok("lab start 2");
+    assert_eq!(labs.sh(2, &format!("ln -s $PWD/node/* heartbeat/R; {LOCK}; lock O_RDWR")), "granted\n");
+
+    assert_eq!(labs.sh(1, &format!("rm heartbeat/R/n2; {LOCK}; lock O_RDWR")), "refused\n");
 }
 
 #[needs(Fuse, Namespaces)]

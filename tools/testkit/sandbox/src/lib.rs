@@ -76,7 +76,7 @@ pub use config::boot_id::{BootIdentity, machine_id};
 pub use config::device::Device;
 pub use config::log::Log;
 pub use config::{ClusterFiles, Environment, Net, Sandbox, TreeSource, etc_hosts, o2cb_defaults};
-pub use dlm::table as lock_table;
+pub use dlm::{events as node_events, table as lock_table};
 pub use namespaces::probe::Needs;
 pub use paths::{CLUSTER_CONF, reset_pipe};
 pub use processes::daemon::UNUSED_FAULT_STATUS;

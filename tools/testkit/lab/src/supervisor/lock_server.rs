@@ -2,24 +2,28 @@
 //!
 //! Each node has a thread that feeds its requests to the table, so a lock changes hands without the event loop.
 
-use std::collections::HashMap;
+use std::collections::hash_map::Entry;
+use std::collections::{BTreeMap, HashMap};
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::Shutdown;
 use std::os::unix::net::UnixStream;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
-use crossbeam_channel::{Receiver, Sender, unbounded};
+use crossbeam_channel::{Receiver, Sender, bounded, unbounded};
 use parking_lot::Mutex;
-use uo2cb_fast_clock::{FastClock, MAX_SKIP_PER_CALL, Waiter};
+use uo2cb_fast_clock::{FastClock, MAX_SKIP_PER_CALL, Waiter, unix_now};
 use uo2cb_process::{json_line, spawn};
-use uo2cb_protocol::LabNodeState;
+use uo2cb_protocol::{LabNodeState, Time};
 use uo2cb_sandbox::lock_table::{Outages, Table};
+use uo2cb_sys::error::CommandError;
 
 use super::Supervisor;
 use super::lock_views::ViewWatch;
-use super::node::Node;
 
 const MAX_REQUEST_BYTES: u64 = 1 << 20;
+/// How long the first request of a node waits for the views of nodes that do not answer.
+const VIEW_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Clone)]
 pub(super) struct LockServer(Arc<Mutex<State>>);
@@ -29,6 +33,11 @@ struct State {
     table: Table,
     /// The connection of each node's current boot. Another thread writes the answers, because a paused node reads none.
     connections: HashMap<u8, Sender<String>>,
+    /// Whether any node has used /dlm. Until then, no event matters.
+    is_used: bool,
+    /// For each node whose events are passed on, a channel that disconnects once the table has its view.
+    watches: HashMap<u8, Receiver<()>>,
+    boot_times: BTreeMap<u8, Time>,
     clock: Option<FastClock>,
     is_skipping: bool,
 }
@@ -64,12 +73,16 @@ impl LockServer {
     }
 
     pub(super) fn record_boot(&self, node: u8) {
-        self.update(|state| state.table.boot(node));
+        self.update(|state| {
+            state.boot_times.insert(node, unix_now(state.clock.as_ref()).into());
+            state.table.boot(node);
+        });
     }
 
     pub(super) fn record_exit(&self, node: u8, is_clean: bool) {
         self.update(|state| {
             state.connections.remove(&node);
+            state.watches.remove(&node);
             if is_clean { state.table.shut_down(node) } else { state.table.lose(node) }
         });
     }
@@ -101,22 +114,52 @@ impl LockServer {
 }
 
 impl Supervisor {
-    /// If the node does not answer or no thread can be started, its sandbox sees the connection close.
+    /// If no thread can be started, the node's sandbox sees the connection close.
     pub(super) fn accept_lock_client(&self, num: u8, socket: UnixStream) {
-        let Some(pid) = self.nodes.iter().find(|node| node.num == num).and_then(Node::pid) else { return };
+        if !self.nodes.iter().any(|node| node.num == num && !node.is_down()) {
+            return;
+        }
         let (answers, lines) = unbounded();
-        self.locks.update(|state| drop(state.connections.insert(num, answers.clone())));
+        self.locks.update(|state| {
+            state.is_used = true;
+            state.connections.insert(num, answers.clone());
+        });
+        let Ok(views) = self.watch_views() else { return };
 
         let server = self.locks.clone();
-        let control_socket = self.lab_dir.control_socket(pid);
-        let names = self.layout.cluster.members.iter().map(|member| member.name.clone()).collect();
         let _ = spawn("lock-requests", move || {
-            let receiver = server.clone();
-            let report = move |view| receiver.update(|state| state.table.set_view(num, view));
-            if (ViewWatch { socket: control_socket, names, report }).start() {
-                server.serve(num, socket, &answers, lines);
-            }
+            let deadline = Instant::now() + VIEW_TIMEOUT;
+            views.iter().for_each(|view| _ = view.recv_deadline(deadline));
+            server.serve(num, socket, &answers, lines);
         });
+    }
+
+    /// Once /dlm is used, passes the events of all nodes to the table. Returns the channels of those that are not paused.
+    pub(super) fn watch_views(&self) -> Result<Vec<Receiver<()>>, CommandError> {
+        let state = &mut *self.locks.0.lock();
+        let mut views = Vec::new();
+        for node in self.nodes.iter().filter(|node| state.is_used && node.state != LabNodeState::Starting) {
+            let (num, Some(pid)) = (node.num, node.pid()) else { continue };
+            if let Entry::Vacant(entry) = state.watches.entry(num) {
+                let (starting, started) = bounded(0);
+                let (server, own) = (self.locks.clone(), started.clone());
+                let report = move |change| {
+                    server.update(|state| {
+                        if state.watches.get(&num).is_some_and(|current| current.same_channel(&own)) {
+                            state.table.observe(num, change);
+                        }
+                    });
+                };
+
+                let socket = self.lab_dir.control_socket(pid);
+                let names = self.layout.cluster.members.iter().map(|member| member.name.clone()).collect();
+                let watch = ViewWatch { socket, names, boot_times: state.boot_times.clone(), report };
+                spawn("lock-views", move || watch.run(Some(starting)))?;
+                entry.insert(started);
+            }
+            views.extend(state.watches.get(&num).filter(|_| node.state == LabNodeState::Up).cloned());
+        }
+        Ok(views)
     }
 
     pub(super) fn report_lock_outages(&self) {

@@ -2,64 +2,68 @@
 //!
 //! An event is acknowledged after the table has handled it. When `rm` of a symlink returns, the locks are thus free.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
-use serde_json::json;
 use uo2cb_control::{Client, Failure};
-use uo2cb_process::spawn;
-use uo2cb_protocol::{Edge, NodeRef, Request};
-use uo2cb_sandbox::lock_table::View;
+use uo2cb_protocol::{Cause, Edge, NodeRef, Time};
+use uo2cb_sandbox::lock_table::{Change, Link};
+use uo2cb_sandbox::node_events;
 
 pub(super) struct ViewWatch<F> {
     /// The node's control socket.
     pub(super) socket: PathBuf,
     /// A node's number in the lab is its position here, counted from 1. Its number in a tree may differ.
     pub(super) names: Vec<String>,
+    /// When each node has last booted, on the lab's clock.
+    pub(super) boot_times: BTreeMap<u8, Time>,
     pub(super) report: F,
 }
 
-impl<F: Fn(View) + Send + 'static> ViewWatch<F> {
-    /// Reports the current view, and returns whether a thread now reports each new one until the node exits.
-    pub(super) fn start(self) -> bool {
-        let Ok(first) = self.subscribe() else { return false };
-        let run = move || {
-            // The node disconnects a consumer that has been stopped for too long.
-            let later = std::iter::from_fn(|| self.subscribe().ok());
-            for (client, view) in std::iter::once(first).chain(later) {
-                let _ = self.report_events(client, view);
-            }
-        };
-        spawn("lock-views", run).is_ok()
-    }
-
-    fn subscribe(&self) -> Result<(Client, View), Failure> {
-        let mut client = Client::connect(&self.socket)?;
-        client.disable_timeout()?;
-        client.request(&Request::Watch)?;
-        let up = client.receive_line()?.watching.unwrap_or_default().up;
-
-        let view: View = up.into_iter().filter_map(|up| Some((up.region, self.number(&up.node)?))).collect();
-        (self.report)(view.clone());
-        Ok((client, view))
-    }
-
-    fn report_events(&self, mut client: Client, mut view: View) -> Result<(), Failure> {
-        loop {
-            let Some(event) = client.receive_line()?.event else { continue };
-            if let Some(node) = self.number(&event.node) {
-                let entry = (event.region, node);
+impl<F: Fn(Change)> ViewWatch<F> {
+    /// Reports the changes until the node exits. Drops `starting` once it has reported the current view.
+    pub(super) fn run<T>(self, mut starting: Option<T>) {
+        let mut view = BTreeSet::new();
+        // The node disconnects a consumer that has been stopped for too long.
+        while let Ok(mut client) = self.subscribe(&mut view) {
+            drop(starting.take());
+            node_events::acknowledge(&mut client, |event| {
+                let Some(link) = self.link(event.region, &event.node) else { return };
                 if event.edge == Edge::Up {
-                    view.insert(entry);
-                } else {
-                    view.remove(&entry);
+                    view.insert(link.clone());
+                    return (self.report)(Change::Up(link));
                 }
-                (self.report)(view.clone());
-            }
-            client.send(&json!({"delivered": event.number}))?;
+                view.remove(&link);
+                if event.cause == Cause::Restarted {
+                    (self.report)(Change::StaleUp(link.clone()));
+                }
+                (self.report)(if event.cause == Cause::Stopped {
+                    Change::Forgotten(link)
+                } else {
+                    Change::Down(link)
+                });
+            });
         }
     }
 
-    fn number(&self, node: &NodeRef) -> Option<u8> {
-        self.names.iter().zip(1..=u8::MAX).find(|(name, _)| **name == node.name).map(|(_, number)| number)
+    /// Reports how the current view differs from `view`, and replaces that.
+    fn subscribe(&self, view: &mut BTreeSet<Link>) -> Result<Client, Failure> {
+        let mut client = Client::connect(&self.socket)?;
+        let mut old = std::mem::take(view);
+        for up in node_events::watch(&mut client)?.up {
+            let Some(link) = self.link(up.region, &up.node) else { continue };
+            view.insert(link.clone());
+            if !old.remove(&link) {
+                let is_stale = self.boot_times.get(&link.1).is_some_and(|booted| up.since < *booted);
+                (self.report)(if is_stale { Change::StaleUp(link) } else { Change::Up(link) });
+            }
+        }
+        old.into_iter().map(Change::Down).for_each(&self.report);
+        Ok(client)
+    }
+
+    fn link(&self, region: Option<String>, node: &NodeRef) -> Option<Link> {
+        let (_, number) = self.names.iter().zip(1..=u8::MAX).find(|(name, _)| **name == node.name)?;
+        Some((region, number))
     }
 }

@@ -293,6 +293,9 @@ impl Supervisor {
                 self.journal.log_line(&error.message);
             }
         }
+        if let Err(error) = self.watch_views() {
+            self.journal.log_line(&error.message);
+        }
         true
     }
 

@@ -1,12 +1,16 @@
 //! Connects the domains of /dlm to the node and to the lock table.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
+use std::thread;
 
+use parking_lot::Mutex;
 use uo2cb_control::{Client, Failure, Found, sockets_in};
+use uo2cb_protocol::{Edge, Event, Watching};
 
+use super::events;
 use super::region_pins::Hold;
 use super::table::Request;
 use super::table_link::TableLink;
@@ -20,6 +24,8 @@ pub(super) struct Lab {
     pub(super) nodes: Vec<String>,
 }
 
+type Strangers = HashSet<(Option<String>, String)>;
+
 pub(super) struct Cluster {
     /// The path at which the node's daemon has mounted its configfs tree. It identifies the node.
     tree: PathBuf,
@@ -30,6 +36,8 @@ pub(super) struct Cluster {
     table: Option<TableLink>,
     /// The holds by region. Domains share them, because a node limits the number of its clients.
     holds: HashMap<String, Weak<Hold>>,
+    /// The other nodes that are up and outside the lab, each with its region. A thread keeps this current while it lives.
+    strangers: Weak<Mutex<Strangers>>,
 }
 
 /// What a domain needs for as long as it exists. Dropping it waits until the node has released the region.
@@ -40,7 +48,7 @@ pub(super) struct Membership {
 
 impl Cluster {
     pub(super) fn new(tree: PathBuf, lab: Option<Lab>) -> Self {
-        Self { tree, socket: None, lab, table: None, holds: HashMap::new() }
+        Self { tree, socket: None, lab, table: None, holds: HashMap::new(), strangers: Weak::new() }
     }
 
     pub(super) fn join(&mut self, domain: &OsStr) -> Result<Membership, Failure> {
@@ -57,16 +65,52 @@ impl Cluster {
 
     /// Returns `None` if the node has exited.
     fn connect(&mut self) -> Option<Client> {
-        self.socket.as_deref().and_then(|socket| Client::connect(socket).ok()).or_else(|| {
-            let mut nodes = sockets_in(Path::new(RUNTIME_DIR)).into_iter().filter_map(Found::at);
-            let client = nodes.find(|node| node.is_at(&self.tree))?.client();
-            self.socket = Some(client.socket().into());
-            Some(client)
-        })
+        let client =
+            self.socket.as_deref().and_then(|socket| Client::connect(socket).ok()).or_else(|| {
+                let mut nodes = sockets_in(Path::new(RUNTIME_DIR)).into_iter().filter_map(Found::at);
+                let client = nodes.find(|node| node.is_at(&self.tree))?.client();
+                self.socket = Some(client.socket().into());
+                Some(client)
+            })?;
+
+        // A lab pauses this process together with the node.
+        if self.lab.is_some() {
+            client.disable_timeout().ok()?;
+        }
+        Some(client)
+    }
+
+    fn watch_strangers(&mut self) -> Result<Arc<Mutex<Strangers>>, Failure> {
+        let mut client = self.connect().ok_or(Failure::Closed)?;
+        let Watching { node, up, .. } = events::watch(&mut client)?;
+        let known = self.lab.iter().flat_map(|lab| lab.nodes.clone()).chain(node.map(|local| local.name));
+        let known = Vec::from_iter(known);
+
+        let up = up.into_iter().map(|up| (up.region, up.node.name)).filter(|(_, name)| !known.contains(name));
+        let strangers = Arc::new(Mutex::new(Strangers::from_iter(up)));
+        self.strangers = Arc::downgrade(&strangers);
+
+        let current = Arc::clone(&strangers);
+        let update = move |event: Event| {
+            let link = (event.region, event.node.name);
+            if event.edge == Edge::Up && !known.contains(&link.1) {
+                current.lock().insert(link);
+            } else {
+                current.lock().remove(&link);
+            }
+        };
+        thread::Builder::new()
+            .name("dlm-watch".into())
+            .spawn(move || events::acknowledge(&mut client, update))?;
+        Ok(strangers)
     }
 
     /// Returns the name of a node that may be in `domain`, and whose locks are unknown.
     pub(super) fn unknown_node(&mut self, domain: &OsStr) -> Result<Option<String>, Failure> {
+        if self.strangers.upgrade().map_or_else(|| self.watch_strangers(), Ok)?.lock().is_empty() {
+            return Ok(None);
+        }
+
         let status = self.connect().ok_or(Failure::Closed)?.state()?;
         let in_lab = |name: &String| self.lab.as_ref().is_some_and(|lab| lab.nodes.contains(name));
 

@@ -8,7 +8,7 @@
 //!
 //! - A holder does not learn that another node waits.
 //! - The caller's death ends a wait. In the kernel, nothing does.
-//! - A value is discarded as soon as no sandbox has the lock's file. The kernel keeps it for a few seconds.
+//! - A value is discarded as soon as no node has the lock's file. The kernel keeps it for a few seconds.
 //! - writev(2) writes the segments as one value. The kernel writes each to the start of the value.
 //! - After an `O_APPEND` write, the offset is 64 plus the length. The kernel ignores `O_APPEND`.
 

@@ -2,6 +2,7 @@
 
 mod cluster;
 mod dlmfs;
+pub mod events;
 mod region_pins;
 pub mod table;
 mod table_link;

@@ -10,10 +10,11 @@ use std::time::Duration;
 use std::{io, thread};
 
 use parking_lot::Mutex;
-use serde_json::json;
 use uo2cb_control::{Client, Failure};
 use uo2cb_process::json_line;
 use uo2cb_protocol::Request;
+
+use super::events;
 
 /// How long rmdir(2) waits for a node that does not confirm the release.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -34,24 +35,10 @@ impl Hold {
         let socket = client.sender()?;
         let (running, ended) = mpsc::channel();
         thread::Builder::new().name("dlm-hold".into()).spawn(move || {
-            // An error means that the node has exited, which also ends the hold.
-            let _ = acknowledge_events(&mut client);
+            events::acknowledge(&mut client, drop);
             drop(running);
         })?;
         Ok(Self { socket, ended: Mutex::new(ended) })
-    }
-}
-
-/// Acknowledges each event until the region is released, because the node waits for its consumers.
-fn acknowledge_events(client: &mut Client) -> Result<(), Failure> {
-    loop {
-        let line = client.receive_line()?;
-        if line.released.is_some() {
-            return Ok(());
-        }
-        if let Some(event) = line.event {
-            client.send(&json!({"delivered": event.number}))?;
-        }
     }
 }
 

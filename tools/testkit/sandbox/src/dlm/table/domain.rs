@@ -5,68 +5,50 @@ use std::ffi::OsString;
 
 use super::lock::Lock;
 use super::messages::Call;
-use super::{Answers, Boot, Outages};
+use super::views::{DomainViews, Outages};
+use super::{Answers, Boot};
 
-#[derive(Clone, Default)]
+#[derive(Default)]
 pub(super) struct Domain {
+    /// The members that run, or that are lost and still have their locks.
     members: BTreeMap<Boot, Member>,
+    /// The members that were declared down while they ran. They have no locks, and get none.
+    evicted: BTreeSet<Boot>,
     locks: HashMap<OsString, Lock>,
-    /// This is what is left to a node that was declared down while it was alive. No other node can join it.
-    is_split_off: bool,
     /// A member cannot be reached. The kernel would need its answer if it mastered the lock, and to find a master.
     is_stalled: bool,
 }
 
-#[derive(Clone)]
+#[derive(Default)]
 struct Member {
-    state: State,
-    /// The nodes that are up on the member's node.
-    up: BTreeSet<u8>,
-    /// The nodes among them whose next down event is about a member that has already been lost.
-    outdated: BTreeSet<u8>,
-}
-
-#[derive(Clone, Copy, PartialEq)]
-enum State {
-    Live,
-    Lost,
-    /// Lost, and its node has booted again.
-    Rebooted,
+    is_lost: bool,
+    /// Whether any node has declared it down. That takes effect once it is down on a member, which may join later.
+    is_declared_down: bool,
 }
 
 impl Domain {
     pub(super) fn has(&self, boot: Boot) -> bool {
-        self.members.get(&boot).is_some_and(|member| member.state == State::Live)
-    }
-
-    pub(super) fn has_node(&self, node: u8) -> bool {
-        self.in_state(&[State::Live]).iter().any(|boot| boot.node == node)
-    }
-
-    pub(super) fn is_split_off(&self) -> bool {
-        self.is_split_off
+        self.running().any(|member| member == boot) || self.evicted.contains(&boot)
     }
 
     pub(super) fn is_unused(&self) -> bool {
-        self.members.is_empty() || self.is_split_off && self.in_state(&[State::Live]).is_empty()
+        self.members.is_empty() && self.evicted.is_empty()
     }
 
     pub(super) fn awaits_down_event(&self, outages: &Outages) -> bool {
-        !self.is_split_off
-            && !self.in_state(&[State::Lost, State::Rebooted]).is_empty()
-            && !outages.paused.iter().any(|node| self.has_node(*node))
-            && self.locks.values().any(Lock::has_waiters)
+        self.members.values().any(|member| member.is_lost)
+            && !self.running().any(|boot| outages.paused.contains(&boot.node))
+            && self.locks.values().flat_map(Lock::waiters).any(|boot| !self.evicted.contains(&boot))
     }
 
-    fn in_state(&self, states: &[State]) -> Vec<Boot> {
-        let members = self.members.iter().filter(|(_, member)| states.contains(&member.state));
-        members.map(|(boot, _)| *boot).collect()
+    fn running(&self) -> impl Iterator<Item = Boot> {
+        self.members.iter().filter(|(_, member)| !member.is_lost).map(|(boot, _)| *boot)
     }
 
-    pub(super) fn join(&mut self, boot: Boot, up: BTreeSet<u8>) {
-        let lost = self.in_state(&[State::Lost]).into_iter().map(|lost| lost.node);
-        let outdated = lost.filter(|node| up.contains(node)).collect();
-        self.members.insert(boot, Member { state: State::Live, up, outdated });
+    pub(super) fn join(&mut self, boot: Boot) {
+        if !self.has(boot) {
+            self.members.insert(boot, Member::default());
+        }
     }
 
     pub(super) fn call(
@@ -79,111 +61,80 @@ impl Domain {
     ) {
         let lock = self.locks.entry(name.clone()).or_default();
         lock.call(boot, number, call, answers);
-        lock.serve(self.is_stalled, answers);
+        lock.serve(self.is_stalled, &self.evicted, answers);
         if lock.is_unused() {
             self.locks.remove(name);
         }
     }
 
     pub(super) fn leave(&mut self, boot: Boot, answers: &mut Answers) {
-        if self.has(boot) {
-            self.remove(boot, answers);
-        }
-    }
-
-    pub(super) fn shut_down(&mut self, node: u8, answers: &mut Answers) {
-        for boot in self.in_state(&[State::Live, State::Lost]) {
-            if boot.node == node {
-                self.remove(boot, answers);
-            }
-        }
-    }
-
-    fn remove(&mut self, boot: Boot, answers: &mut Answers) {
         self.members.remove(&boot);
-        self.locks.values_mut().for_each(|lock| lock.release(boot, answers));
+        self.evicted.remove(&boot);
+        for lock in self.locks.values_mut() {
+            lock.release(boot, answers);
+            lock.lose_master(boot);
+        }
     }
 
-    pub(super) fn lose(&mut self, boot: Boot) {
-        let Some(member) = self.members.get_mut(&boot).filter(|member| member.state == State::Live) else {
-            return;
-        };
-        member.state = State::Lost;
+    pub(super) fn lose(&mut self, boot: Boot, answers: &mut Answers) {
         self.locks.values_mut().for_each(|lock| lock.drop_waiters(boot));
-        for member in self.members.values_mut().filter(|member| member.up.contains(&boot.node)) {
-            member.outdated.insert(boot.node);
+        match self.members.get_mut(&boot) {
+            Some(member) => member.is_lost = true,
+            None => self.leave(boot, answers),
         }
     }
 
-    pub(super) fn reboot(&mut self, node: u8) {
-        for boot in self.in_state(&[State::Live, State::Lost]) {
-            if boot.node == node {
-                self.lose(boot);
-                self.members.entry(boot).and_modify(|member| member.state = State::Rebooted);
+    /// Handles an up event for a running boot.
+    pub(super) fn revive(&mut self, boot: Boot) {
+        self.members.entry(boot).and_modify(|member| member.is_declared_down &= member.is_lost);
+    }
+
+    /// Handles a down event for `node`. It is about all lost boots, and about the running one only with `evicts`.
+    pub(super) fn declare_down(&mut self, observer: Boot, node: u8, evicts: bool) {
+        // The first eviction decides.
+        if !self.evicted.contains(&observer) {
+            for (_, member) in self.members.iter_mut().filter(|(boot, _)| boot.node == node) {
+                member.is_declared_down |= member.is_lost || evicts;
             }
         }
     }
 
-    /// Handles the events that have led to a node's new view. Returns the domains of the nodes that it has evicted.
-    pub(super) fn set_view(&mut self, observer: u8, up: &BTreeSet<u8>) -> Vec<Self> {
-        let (mut old, mut outdated) = (BTreeSet::new(), BTreeSet::<u8>::new());
-        let own = self.members.iter_mut().filter(|(boot, _)| boot.node == observer);
-        for (_, member) in own.filter(|(_, member)| member.state == State::Live) {
-            old = std::mem::replace(&mut member.up, up.clone());
-            outdated.extend(&member.outdated);
-            member.outdated.retain(|node| up.contains(node));
+    /// Whether the others may take the member's locks.
+    fn is_down(&self, boot: Boot, member: &Member, views: &DomainViews<'_>) -> bool {
+        let mut unaware = self.running().filter(|other| *other != boot && !views.is_up(boot, other.node));
+        if !member.is_lost {
+            return member.is_declared_down && unaware.any(|other| views.has_joined(other));
         }
 
-        let mut split_off = Vec::new();
-        for &node in old.difference(up).filter(|node| **node != observer) {
-            if !outdated.contains(&node) {
-                split_off.extend(self.has_node(node).then(|| self.copy_for(node)));
-                self.lose_all(|member| member.node == node);
-            }
-            // One node's recovery makes all others drop the dead node too.
-            self.recover(|lost| lost.node == node);
-        }
-        split_off
+        // No kernel remembers a domain whose members have all rebooted. The next node to join would wait for any other.
+        let is_forgotten = self.running().next().is_none() && views.all.current_boot(boot.node) != boot;
+        is_forgotten || unaware.next().is_some() && (member.is_declared_down || !views.is_up_anywhere(boot))
     }
 
-    /// The domain as an evicted node sees it. All other members have fallen silent.
-    fn copy_for(&self, node: u8) -> Self {
-        let mut copy = Self { is_split_off: true, ..self.clone() };
-        copy.lose_all(|member| member.node != node);
-        copy
-    }
-
-    fn lose_all(&mut self, is_meant: impl Fn(&Boot) -> bool) {
-        for boot in self.in_state(&[State::Live]).into_iter().filter(is_meant) {
-            self.lose(boot);
-        }
-    }
-
-    fn recover(&mut self, is_meant: impl Fn(&Boot) -> bool) {
-        for boot in self.in_state(&[State::Lost, State::Rebooted]).into_iter().filter(is_meant) {
-            self.members.remove(&boot);
+    /// Draws the conclusions from a change of the members, the views or the outages.
+    pub(super) fn settle(&mut self, views: &DomainViews<'_>, answers: &mut Answers) {
+        while let Some((&boot, member)) =
+            self.members.iter().find(|(boot, member)| self.is_down(**boot, member, views))
+        {
             self.locks.values_mut().for_each(|lock| lock.recover(boot));
-        }
-    }
-
-    /// Draws the conclusions from a change of the members or of the outages.
-    pub(super) fn settle(&mut self, outages: &Outages, answers: &mut Answers) {
-        let running = self.in_state(&[State::Live]);
-        if running.is_empty() {
-            // No kernel remembers such a member. A lost one stays, because the next node to join would wait for it.
-            let rebooted = self.in_state(&[State::Rebooted]);
-            self.recover(|lost| rebooted.contains(lost));
-        } else {
-            let awaited: BTreeSet<u8> =
-                running.iter().flat_map(|boot| &self.members[boot].outdated).copied().collect();
-            self.recover(|lost| !awaited.contains(&lost.node));
+            if member.is_lost {
+                self.leave(boot, answers);
+            } else {
+                self.members.remove(&boot);
+                self.evicted.insert(boot);
+            }
         }
 
-        let nodes = self.members.keys().map(|boot| boot.node).collect();
+        // The nodes of a cluster do not wait for one that is outside it.
+        let has_cluster = self.running().any(|boot| views.has_joined(boot));
+        let is_inside =
+            |boot: &Boot| !has_cluster || self.running().any(|other| views.is_up(*boot, other.node));
+        let nodes = self.running().filter(is_inside).map(|boot| boot.node).collect();
         self.is_stalled =
-            self.members.values().any(|member| member.state != State::Live) || outages.divide(&nodes);
+            self.members.values().any(|member| member.is_lost) || views.all.outages.divide(&nodes);
+
         self.locks.retain(|_, lock| {
-            lock.serve(self.is_stalled, answers);
+            lock.serve(self.is_stalled, &self.evicted, answers);
             !lock.is_unused()
         });
     }

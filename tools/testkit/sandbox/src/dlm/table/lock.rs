@@ -1,23 +1,36 @@
 //! One lock: who holds it, who waits for it, and its value.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::messages::{Answer, Call, Mode, VALUE_BYTES};
 use super::{Answers, Boot};
 
 const DONE: Answer = Ok(Vec::new());
 
-#[derive(Clone)]
+#[derive(Clone, Copy)]
+struct Value([u8; VALUE_BYTES]);
+
+impl Default for Value {
+    fn default() -> Self {
+        Self([0; VALUE_BYTES])
+    }
+}
+
+#[derive(Default)]
 pub(super) struct Lock {
-    value: [u8; VALUE_BYTES],
+    value: Value,
+    /// The boot that keeps the value. At first, that is the lock's first user.
+    master: Option<Boot>,
     /// The boots that have the lock's file.
     claims: BTreeMap<Boot, Claim>,
     /// In the order of arrival.
     waiters: Vec<Waiter>,
 }
 
-#[derive(Clone, Default)]
+#[derive(Default)]
 struct Claim {
+    /// The node's copy, which it fetches when it raises its mode.
+    value: Value,
     /// It outlasts the open files, until another node waits.
     mode: Option<Mode>,
     /// The number of open files in each [`Mode`].
@@ -51,19 +64,13 @@ impl Waiter {
     }
 }
 
-impl Default for Lock {
-    fn default() -> Self {
-        Self { value: [0; VALUE_BYTES], claims: BTreeMap::new(), waiters: Vec::new() }
-    }
-}
-
 impl Lock {
     pub(super) fn is_unused(&self) -> bool {
         self.claims.is_empty()
     }
 
-    pub(super) fn has_waiters(&self) -> bool {
-        !self.waiters.is_empty()
+    pub(super) fn waiters(&self) -> impl Iterator<Item = Boot> {
+        self.waiters.iter().map(|waiter| waiter.boot)
     }
 
     /// An open is only queued, and gets its answer from [`serve`](Self::serve).
@@ -96,11 +103,14 @@ impl Lock {
                 self.release(boot, answers);
                 DONE
             }
-            Call::Read => Ok(self.value.to_vec()),
+            Call::Read => Ok(self.claims.get(&boot).map(|claim| claim.value).unwrap_or_default().0.to_vec()),
             Call::Write(data) => {
-                // A node that has lost the lock to a recovery must not change what the next holder reads.
-                if self.claims.contains_key(&boot) {
-                    self.value.iter_mut().zip(data).for_each(|(byte, new)| *byte = new);
+                if let Some(claim) = self.claims.get_mut(&boot) {
+                    claim.value.0.iter_mut().zip(data).for_each(|(byte, new)| *byte = new);
+                    // An evicted node must not change what the next holder reads.
+                    if claim.mode.is_some() {
+                        self.value = claim.value;
+                    }
                 }
                 DONE
             }
@@ -131,18 +141,34 @@ impl Lock {
 
     /// Takes the lock from a boot that has been declared down. It may have left an incomplete value.
     pub(super) fn recover(&mut self, boot: Boot) {
-        if self.claims.remove(&boot).is_some_and(|claim| claim.mode == Some(Mode::Exclusive)) {
-            self.value = [0; VALUE_BYTES];
+        if self.claims.get_mut(&boot).and_then(|claim| claim.mode.take()) == Some(Mode::Exclusive) {
+            self.value = Value::default();
         }
-        self.drop_waiters(boot);
+        self.lose_master(boot);
+    }
+
+    /// If `boot` has kept the value, only an exclusive holder can restore it.
+    pub(super) fn lose_master(&mut self, boot: Boot) {
+        if self.master == Some(boot) {
+            self.master =
+                self.claims.iter().find(|(_, claim)| claim.mode.is_some()).map(|(holder, _)| *holder);
+            if self.claims.values().all(|claim| claim.mode != Some(Mode::Exclusive)) {
+                self.value = Value::default();
+            }
+        }
     }
 
     /// Answers the waiters whose turn it is. While the domain `is_stalled`, a node gets only a mode that it has.
-    pub(super) fn serve(&mut self, is_stalled: bool, answers: &mut Answers) {
+    pub(super) fn serve(&mut self, is_stalled: bool, evicted: &BTreeSet<Boot>, answers: &mut Answers) {
         // The highest mode for which each node still waits.
         let mut earlier = BTreeMap::<u8, (Boot, Mode)>::new();
         for waiter in std::mem::take(&mut self.waiters) {
             let Waiter { boot, number, mode, is_try, has_waited } = waiter;
+            if evicted.contains(&boot) {
+                self.waiters.push(waiter);
+                continue;
+            }
+
             let own = self.claims.iter().filter(|(holder, _)| holder.node == boot.node);
             let held = own.filter_map(|(_, claim)| claim.mode).max();
             // As in the kernel, a node without a mode yields only to conversions, unless its first request is queued.
@@ -168,7 +194,10 @@ impl Lock {
             match is_granted {
                 Some(true) => {
                     let claim = self.claims.entry(boot).or_default();
-                    claim.mode = claim.mode.max(Some(mode));
+                    if claim.mode < Some(mode) {
+                        (claim.mode, claim.value) = (Some(mode), self.value);
+                    }
+                    self.master.get_or_insert(boot);
                     claim.files[mode as usize] += 1;
                     claim.was_granted = true;
                     answers.push((boot.node, number, DONE));

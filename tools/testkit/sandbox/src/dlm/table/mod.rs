@@ -2,20 +2,25 @@
 //! has its own.
 //!
 //! It stands in for the kernel's o2dlm. Locks belong to nodes, and a node loses them only when a member of the domain
-//! declares it down. The table knows no lock masters. Where the kernel's answer depends on them, the request waits.
+//! declares it down. Where the kernel's answer depends on the master of a lock, the request waits.
 
 mod domain;
+#[cfg(test)]
+mod history_tests;
 mod lock;
 mod messages;
 #[cfg(test)]
 mod tests;
+mod views;
 
-use std::collections::{BTreeSet, HashMap};
-use std::ffi::{OsStr, OsString};
+use std::collections::HashMap;
+use std::ffi::OsString;
 
 use self::domain::Domain;
 pub(super) use self::messages::VALUE_BYTES;
 pub use self::messages::{Answer, Call, Mode, Request, SOCKET};
+pub use self::views::{Change, Link, Outages};
+use self::views::{DomainViews, Views};
 
 /// One boot of a node. A lost boot keeps its locks, even while the next one is in the domain.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -27,99 +32,92 @@ struct Boot {
 /// Answers, each with its node and the number of its request.
 pub type Answers = Vec<(u8, u64, Answer)>;
 
-/// The nodes that are up on a node, each with its region. The disk heartbeat names no region.
-pub type View = BTreeSet<(Option<String>, u8)>;
-
-/// What keeps running nodes from exchanging messages.
-#[derive(Clone, PartialEq, Debug, Default)]
-pub struct Outages {
-    /// The paused nodes.
-    pub paused: BTreeSet<u8>,
-    /// The senders and receivers of the links that are cut.
-    pub cut: BTreeSet<(u8, u8)>,
-}
-
-impl Outages {
-    fn divide(&self, nodes: &BTreeSet<u8>) -> bool {
-        !self.paused.is_disjoint(nodes)
-            || self.cut.iter().any(|(from, to)| nodes.contains(from) && nodes.contains(to))
-    }
-}
-
 /// The lock table. After each input, call [`take_answers`](Self::take_answers).
 #[derive(Default)]
 pub struct Table {
-    /// A name has several domains only after a live eviction.
-    domains: HashMap<OsString, Vec<Domain>>,
-    views: HashMap<u8, View>,
-    /// The number of each node's current boot.
-    boots: HashMap<u8, u64>,
-    outages: Outages,
+    domains: HashMap<OsString, Domain>,
+    views: Views,
     answers: Answers,
 }
 
 impl Table {
     /// Handles a request. Each gets exactly one answer, unless its node goes down first.
     pub fn request(&mut self, node: u8, number: u64, request: Request) {
-        let boot = self.current_boot(node);
-        match request {
-            Request::Call(domain, lock, call) => {
-                match self.domains.get_mut(&domain).into_iter().flatten().find(|domain| domain.has(boot)) {
-                    Some(domain) => domain.call(boot, number, &lock, call, &mut self.answers),
-                    None => self.answers.push((boot.node, number, Err(libc::ENOENT))),
-                }
-                return;
+        let boot = self.views.current_boot(node);
+        let (Request::Join(name) | Request::Leave(name) | Request::Call(name, ..)) = &request;
+        let domain = match request {
+            Request::Join(_) => Some(self.domains.entry(name.clone()).or_default()),
+            _ => self.domains.get_mut(name).filter(|domain| domain.has(boot)),
+        };
+        let Some(domain) = domain else { return self.answers.push((node, number, Err(libc::ENOENT))) };
+
+        let name = match request {
+            Request::Call(_, lock, call) => return domain.call(boot, number, &lock, call, &mut self.answers),
+            Request::Join(name) => {
+                domain.join(boot);
+                name
             }
-            Request::Join(name) => self.join(boot, &name),
             Request::Leave(name) => {
-                for domain in self.domains.get_mut(&name).into_iter().flatten() {
-                    domain.leave(boot, &mut self.answers);
-                }
-                self.settle(&name);
+                domain.leave(boot, &mut self.answers);
+                name
             }
+        };
+        domain.settle(&self.views.of_domain(&name), &mut self.answers);
+        if domain.is_unused() {
+            self.domains.remove(&name);
         }
-        self.answers.push((boot.node, number, Ok(Vec::new())));
+        self.answers.push((node, number, Ok(Vec::new())));
     }
 
-    /// A node has had an up or a down event.
-    pub fn set_view(&mut self, node: u8, view: View) {
-        for (name, domains) in &mut self.domains {
-            let own = domains.iter_mut().find(|domain| domain.has_node(node));
-            let split_off = own.map(|domain| domain.set_view(node, &up_in(&view, name)));
-            domains.extend(split_off.into_iter().flatten());
-        }
-        self.views.insert(node, view);
-        self.update(|_, _| {});
+    /// A node has had an up or a down event. The table needs those of all nodes, even if they are in no domain.
+    pub fn observe(&mut self, observer: u8, change: Change) {
+        let evicts = matches!(&change, Change::Down(link) if self.views.would_evict(observer, link));
+        let (Change::Up(link) | Change::StaleUp(link) | Change::Down(link) | Change::Forgotten(link)) =
+            &change;
+        let (observer, boot) = (self.views.current_boot(observer), self.views.current_boot(link.1));
+        self.views.apply(observer.node, &change);
+
+        self.update(|domain, views, _| match change {
+            _ if !views.covers(link) || boot == observer => {}
+            Change::Up(_) => domain.revive(boot),
+            Change::Down(_) if !views.is_up(boot, observer.node) => {
+                domain.declare_down(observer, boot.node, evicts)
+            }
+            _ => {}
+        });
     }
 
     /// A node has crashed, or has been fenced.
     pub fn lose(&mut self, node: u8) {
-        let boot = self.current_boot(node);
-        self.update(|domain, _| domain.lose(boot));
+        let boot = self.views.current_boot(node);
+        self.views.links.remove(&node);
+        self.update(|domain, _, answers| domain.lose(boot, answers));
     }
 
     /// A node has shut down cleanly, which unmounts its /dlm.
     pub fn shut_down(&mut self, node: u8) {
-        self.update(|domain, answers| domain.shut_down(node, answers));
+        let boot = self.views.current_boot(node);
+        self.views.links.remove(&node);
+        self.update(|domain, _, answers| domain.leave(boot, answers));
     }
 
     /// A node has booted.
     pub fn boot(&mut self, node: u8) {
-        *self.boots.entry(node).or_default() += 1;
-        self.update(|domain, _| domain.reboot(node));
+        *self.views.boots.entry(node).or_default() += 1;
+        self.update(|_, _, _| {});
     }
 
     /// Replaces the current outages.
     pub fn set_outages(&mut self, outages: Outages) {
-        if outages != self.outages {
-            self.outages = outages;
-            self.update(|_, _| {});
+        if outages != self.views.outages {
+            self.views.outages = outages;
+            self.update(|_, _, _| {});
         }
     }
 
     /// Whether an open waits until a crashed node is declared down, in a domain without a paused member.
     pub fn awaits_down_event(&self) -> bool {
-        self.domains.values().flatten().any(|domain| domain.awaits_down_event(&self.outages))
+        self.domains.values().any(|domain| domain.awaits_down_event(&self.views.outages))
     }
 
     /// Returns the answers that have become due.
@@ -127,47 +125,12 @@ impl Table {
         std::mem::take(&mut self.answers)
     }
 
-    fn current_boot(&self, node: u8) -> Boot {
-        Boot { node, number: self.boots.get(&node).copied().unwrap_or_default() }
-    }
-
-    fn join(&mut self, boot: Boot, name: &OsString) {
-        let up = self.views.get(&boot.node).map(|view| up_in(view, name)).unwrap_or_default();
-        let domains = self.domains.entry(name.clone()).or_default();
-        let own = domains.iter().position(|domain| domain.has_node(boot.node));
-        let index =
-            own.or_else(|| domains.iter().position(|domain| !domain.is_split_off())).unwrap_or_else(|| {
-                domains.push(Domain::default());
-                domains.len() - 1
-            });
-        domains[index].join(boot, up);
-        self.settle(name);
-    }
-
-    fn update(&mut self, change: impl Fn(&mut Domain, &mut Answers)) {
-        for domain in self.domains.values_mut().flatten() {
-            change(domain, &mut self.answers);
-        }
-        for name in Vec::from_iter(self.domains.keys().cloned()) {
-            self.settle(&name);
-        }
-    }
-
-    fn settle(&mut self, name: &OsStr) {
-        let Some(domains) = self.domains.get_mut(name) else { return };
-        domains.retain_mut(|domain| {
-            domain.settle(&self.outages, &mut self.answers);
+    fn update(&mut self, change: impl Fn(&mut Domain, &DomainViews<'_>, &mut Answers)) {
+        self.domains.retain(|name, domain| {
+            let views = self.views.of_domain(name);
+            change(domain, &views, &mut self.answers);
+            domain.settle(&views, &mut self.answers);
             !domain.is_unused()
         });
-        if domains.is_empty() {
-            self.domains.remove(name);
-        }
     }
-}
-
-/// The nodes that are up for a domain: those in the region of its name, or in any region if there is none.
-fn up_in(view: &View, domain: &OsStr) -> BTreeSet<u8> {
-    let is_own = |region: &Option<String>| region.as_deref().is_some_and(|region| domain == region);
-    let has_region = view.iter().any(|(region, _)| is_own(region));
-    view.iter().filter(|(region, _)| !has_region || is_own(region)).map(|(_, node)| *node).collect()
 }

@@ -14,6 +14,7 @@ struct Lab {
     table: Table,
     last: u64,
     answers: HashMap<u64, Answer>,
+    views: HashMap<u8, Vec<u8>>,
 }
 
 impl Lab {
@@ -30,7 +31,11 @@ impl Lab {
     }
 
     fn see(&mut self, node: u8, up: &[u8]) {
-        self.table.set_view(node, up.iter().map(|node| (Some("R".into()), *node)).collect());
+        let old = self.views.insert(node, up.into()).unwrap_or_default();
+        let link = |node: &u8| (Some("R".to_owned()), *node);
+        let downs = old.iter().filter(|node| !up.contains(node)).map(link).map(Change::Down);
+        let ups = up.iter().filter(|node| !old.contains(node)).map(link).map(Change::Up);
+        downs.chain(ups).for_each(|change| self.table.observe(node, change));
     }
 
     fn join(&mut self, node: u8, up: &[u8]) {
@@ -135,6 +140,7 @@ fn a_late_down_event_does_not_evict_the_next_boot() {
         lab.see(N1, &[1, 3]);
         lab.table.lose(N2);
         lab.table.boot(2);
+        lab.views.remove(&N2);
         lab.join(N2, &[1, 2, 3]);
         let held = lab.open(N2);
         assert!(lab.is_granted(held));
@@ -152,8 +158,59 @@ fn a_symlink_in_another_region_does_not_keep_a_node_up() {
     let open = lab.open(N1);
     lab.table.lose(N2);
 
-    lab.table.set_view(1, [(Some("R".into()), 1), (Some("R2".into()), 2)].into());
+    lab.table.observe(N1, Change::Up((Some("R2".into()), N2)));
+    lab.see(N1, &[1, 3]);
     assert!(lab.is_granted(open));
+}
+
+#[test]
+fn an_evicted_node_waits_until_it_leaves_the_domain() {
+    let mut lab = Lab::with(&[N1, N2]);
+    lab.open(N2);
+    lab.see(N1, &[1]);
+    lab.see(N2, &[2]);
+    let (kept, lost) = (lab.open(N1), lab.open(N2));
+    assert!(lab.is_granted(kept), "the first eviction decides");
+
+    lab.call(N1, Call::Close(Exclusive));
+    assert_eq!(lab.answer(lost), None);
+    lab.request(N2, Request::Leave("R".into()));
+    lab.join(N2, &[2]);
+    let open = lab.open(N2);
+    assert!(lab.is_granted(open));
+}
+
+#[test]
+fn a_down_event_outside_the_domain_counts_once_a_member_agrees() {
+    for is_linked_again in [false, true] {
+        let mut lab = Lab::with(&[N1, N2]);
+        lab.open(N2);
+        let open = lab.open(N1);
+        lab.see(N3, &[1, 2, 3]);
+        lab.see(N3, &[1, 3]);
+        assert!(!lab.is_granted(open));
+
+        lab.join(N3, if is_linked_again { &[1, 2, 3] } else { &[1, 3] });
+        assert_eq!(lab.is_granted(open), !is_linked_again);
+    }
+}
+
+#[test]
+fn the_end_of_a_stale_link_evicts_only_a_node_that_hangs() {
+    for hangs in [false, true] {
+        let mut lab = Lab::default();
+        lab.table.boot(N2);
+        lab.join(N1, &[1]);
+        lab.table.observe(N1, Change::StaleUp((Some("R".into()), N2)));
+        lab.join(N2, &[1, 2]);
+        lab.open(N2);
+        let open = lab.open(N1);
+
+        lab.table
+            .set_outages(Outages { paused: hangs.then_some(N2).into_iter().collect(), ..Outages::default() });
+        lab.table.observe(N1, Change::Down((Some("R".into()), N2)));
+        assert_eq!(lab.is_granted(open), hangs);
+    }
 }
 
 #[test]
