@@ -24,7 +24,7 @@ pub(super) struct TableLink {
 }
 
 enum Place {
-    Own(Table),
+    Own(Box<Table>),
     Lab(UnixStream),
 }
 
@@ -38,7 +38,7 @@ impl TableLink {
 
     /// A table that only this sandbox uses.
     pub(super) fn own() -> Self {
-        Self::new(Place::Own(Table::default()))
+        Self::new(Place::Own(Box::default()))
     }
 
     /// Connects to the table of the lab, in which this node has the number `node`.

@@ -58,8 +58,8 @@ fn copy_once(dir: &Path, copy: &Path) -> io::Result<()> {
     }
     let parent = copy.parent().unwrap_or(copy);
     fs::create_dir_all(parent)?;
-    let new = tempfile::tempdir_in(parent)?.keep();
-    copy_tree(dir, &new, false).and_then(|()| fs::rename(new, copy)).map_err(with_path(dir))
+    let new = TempDir::create(parent, ".copy-")?;
+    copy_tree(dir, new.path(), false).and_then(|()| fs::rename(new.path(), copy)).map_err(with_path(dir))
 }
 
 impl Copying {
