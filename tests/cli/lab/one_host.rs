@@ -43,7 +43,7 @@ for_each_user!(a_disk_stays_until_its_last_command_exits, needs(Fuse, Namespaces
 fn a_disk_stays_until_its_last_command_exits(user: User) {
     let labs = Labs::with_namespaces(user);
     labs.ok("lab up --mode user --nodes 1");
-    ok(&mut labs.shell("truncate -s 1M one two"));
+    ok(&mut labs.shell("truncate -s 1M one two; chmod a+w one two"));
     let script = "touch started; read -r _; printf data | dd of=/dev/sdx conv=notrunc status=none";
     let mut first = labs.command("lab run 1 --shared-namespaces --device one=sdx -- sh -c");
     let mut first = KillOnDrop(first.arg(script).stdin(Stdio::piped()).spawn().unwrap());
