@@ -15,10 +15,12 @@ use std::path::{Path, PathBuf};
 
 use uo2cb_sys::error::CommandError;
 use uo2cb_sys::process_handle::ProcessHandle;
+use uo2cb_sys::process_tree::check_single_threaded;
 
 use self::parent::Parent;
 use crate::config::{Sandbox, TreeSource};
 use crate::paths::CLUSTER_CONF;
+use crate::support::errors::sandbox_error;
 use crate::{disks, namespaces};
 
 /// If this sysctl is 3, no process may write to the memory of another process.
@@ -43,6 +45,8 @@ impl Sandbox {
             )));
         }
 
+        // The kernel would refuse a user namespace with a misleading EINVAL.
+        check_single_threaded().map_err(|error| sandbox_error("cannot create the sandbox", error))?;
         warn_of_ptrace_scope();
 
         let parent = Parent::new(None)?;
